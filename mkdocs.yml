@@ -107,6 +107,7 @@ nav:
       - reference/amqp-import.md
       - reference/management-api.md
       - reference/amqp-policies.md
+      - reference/queue-administration.md
       - reference/errors.md
       - reference/permissions.md
       - reference/backup.md

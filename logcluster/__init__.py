@@ -79,6 +79,7 @@ if TYPE_CHECKING:
         QueuePartitionFacts as QueuePartitionFacts,
         QueueSessionFacts as QueueSessionFacts,
     )
+    from logcluster.client.admin.queue_directory import QueueDirectory as QueueDirectory
     from logcluster.client.admin.queues import QueueAdmin as QueueAdmin
     from logcluster.client.admin.rights import (
         AccessKeyFacts as AccessKeyFacts,
@@ -167,6 +168,7 @@ if TYPE_CHECKING:
     from logcluster.model.external import ExternalAddress as ExternalAddress
     from logcluster.model.ids import Endpoint as Endpoint, TopicPartition as TopicPartition
     from logcluster.model.moves import MoveOrigin as MoveOrigin, PartitionMove as PartitionMove
+    from logcluster.model.queue_names import QueueName as QueueName
     from logcluster.model.queues import QueueStall as QueueStall
     from logcluster.model.rights import (
         Acl as Acl,
@@ -278,8 +280,10 @@ _NAMES = {
     "Queue": "logcluster.client.queue.queue",
     "QueueAdmin": "logcluster.client.admin.queues",
     "QueueCounts": "logcluster.model.routing.entries",
+    "QueueDirectory": "logcluster.client.admin.queue_directory",
     "QueueFacts": "logcluster.client.admin.queue_descriptions",
     "QueueListing": "logcluster.client.admin.queue_descriptions",
+    "QueueName": "logcluster.model.queue_names",
     "QueueOptions": "logcluster.model.routing.entries",
     "QueuePartitionFacts": "logcluster.client.admin.queue_descriptions",
     "QueueSessionFacts": "logcluster.client.admin.queue_descriptions",

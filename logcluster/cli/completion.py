@@ -47,13 +47,17 @@ def complete_groups(context: typer.Context, incomplete: str) -> Offered:
 
 
 def complete_queue_groups(context: typer.Context, incomplete: str) -> Offered:
-    """Groups that have queues."""
+    """Queues of all protocols."""
 
     async def ask(client: Client) -> Offered:
-        topics: dict[str, list[str]] = {}
-        for listing in await client.admin.queues.list(allow_partial=True):
-            topics.setdefault(listing.group, []).append(listing.topic)
-        return [(group, ", ".join(names)) for group, names in topics.items()]
+        directory = await client.admin.queues.directory(allow_partial=True)
+        return [
+            (
+                name.name,
+                ", ".join(one.topic for one in directory.listings[group]) if name.protocol == "native" else name.kind,
+            )
+            for group, name in directory.names.items()
+        ]
 
     return _ask(context, incomplete, ask)
 

@@ -3,6 +3,8 @@
 A dead letter is settled when a marker in its own partition says so. The marker is written in the transaction that
 redrives the record, so either both exist or neither does. One call at a time settles the dead letters of a topic: it
 holds the topic's transactional id, and the next call fences it and sees everything that it settled.
+
+The dead letters of AMQP and SQS queues are messages of another queue; see `redrive/letter_queues.py`.
 """
 
 from __future__ import annotations
@@ -11,17 +13,29 @@ import builtins
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from logcluster.client.admin.calls import AdminCalls
-from logcluster.client.admin.dead_letter_topics import cloud_queue_listings, is_amqp_queue, is_cloud_queue
+from logcluster.client.admin.dead_letter_topics import is_cloud_queue
+from logcluster.client.admin.queue_directory import QueueDirectory
 from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.redrive.settlement import DeadLetterJob, OnProgress
+from logcluster.client.redrive.held import is_fifo
+from logcluster.client.redrive.letter_queues import LetterQueue, QueueSurvey
+from logcluster.client.redrive.locations import (
+    CONCURRENT_REQUESTS,
+    NO_DEAD_LETTER_QUEUE,
+    configured_topic,
+    locate,
+    named_queue,
+    targets_of,
+)
+from logcluster.client.redrive.settlement import IN_FLIGHT, DeadLetterJob, OnProgress
 from logcluster.client.redrive.survey import Survey
-from logcluster.client.redrive.targets import RedriveTargets, find_compaction
+from logcluster.client.redrive.targets import find_compaction
 from logcluster.client.redrive.undecided import UndecidedOffsets
 from logcluster.client.redrive.values import (
     DeadLetter,
@@ -36,6 +50,8 @@ from logcluster.model.errors import (
 )
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.names import DEAD_LETTER_TOPICS
+from logcluster.model.queue_names import QueueName, cloud_name
+from logcluster.model.routing.entries import RESOURCE_PREFIXES
 from logcluster.record.dead_letters import (
     SETTLED_HEADER,
     read_history,
@@ -48,10 +64,9 @@ if TYPE_CHECKING:
 
 BATCH_SIZE_BYTES_MAX: Final = 8 << 20
 WHERE: Final = ("reason", "error", "topic", "key")
-_CONCURRENT_REQUESTS: Final = 16
 _RECORDS_PER_PAUSE: Final = 251
-_TOPIC_SETTING: Final = "queue.dead.letter.topic"
 
+Filter = Callable[[DeadLetter], bool]
 Where = Mapping[str, str]
 """Filters for dead letters: `reason`, `topic` and `key` match exactly, and `error` matches a substring."""
 
@@ -63,9 +78,14 @@ class DeadLetters:
         self._client = client
         self._context = context
         self._surveys: dict[str, Survey] = {}
+        self._queue_surveys: dict[str, QueueSurvey] = {}
 
     async def groups(
-        self, *, topics: Collection[str] | None = None, allow_partial: bool = False
+        self,
+        *,
+        topics: Collection[str] | None = None,
+        allow_partial: bool = False,
+        directory: QueueDirectory | None = None,
     ) -> builtins.list[DeadLetterListing]:
         """Return the dead-letter counts of every group, sorted by group and topic.
 
@@ -74,28 +94,38 @@ class DeadLetters:
         Args:
             topics: The dead-letter topics to read. Defaults to all topics whose names start with `dlq.`, and all
                 dead-letter topics that are configured for queues. An SQS dead-letter queue, which several queues can
-                share, is listed under its own name.
+                share, is listed under its own name. An AMQP dead-letter queue is left out while it has consumers.
             allow_partial: Do not fail if a queue's coordinator is offline. A dead-letter topic that is configured only
                 for such a queue is then omitted, unless its name starts with `dlq.`.
+            directory: A recent result of `QueueAdmin.directory`, so that the queues are not listed again.
 
         Raises:
             TopicAuthorizationFailed: The caller has access to a queue, but not to its dead-letter topic.
             GroupAuthorizationFailed: The caller may not describe the group of an SQS dead-letter queue.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
+        admin = self._client.admin
         if topics is None:
-            names = {name for name in await self._client.admin.list_topics() if name.startswith(DEAD_LETTER_TOPICS)}
+            names = {name for name in await admin.list_topics() if name.startswith(DEAD_LETTER_TOPICS)}
             # The list omits topics that the caller may not see; asking for one by name raises the error.
-            groups = sorted(
-                {queue.group for queue in await self._client.admin.queues.list(allow_partial=allow_partial)}
-            )
-            names.update(await fan_out(self._topic_of, groups, limit=_CONCURRENT_REQUESTS))
+            directory = directory or await admin.queues.directory(allow_partial=allow_partial)
+            names.update(*directory.dead_letter_queues.values())
+            groups = [group for group, name in directory.names.items() if name.protocol != "amqp"]
+            names.update(await fan_out(partial(configured_topic, admin), groups, limit=CONCURRENT_REQUESTS))
             self._surveys = {name: survey for name, survey in self._surveys.items() if name in names}
+            self._queue_surveys = {name: survey for name, survey in self._queue_surveys.items() if name in names}
         else:
             names = set(topics)
         found: builtins.list[DeadLetterListing] = []
+        if directory is None and any(name.startswith(RESOURCE_PREFIXES) for name in names):
+            directory = await admin.queues.directory(allow_partial=allow_partial)
         for name in sorted(names):
-            found += await self._listings(name)
+            if await is_cloud_queue(admin, name):
+                found += await self._cloud_listings(cloud_name(name))
+            elif directory is not None and directory.name_of(name).protocol == "amqp":
+                found += await self._amqp_listings(directory.name_of(name), directory)
+            else:
+                found += await self._listings(name)
         return sorted(found, key=lambda listing: (listing.group, listing.topic))
 
     async def read(
@@ -104,21 +134,23 @@ class DeadLetters:
         """Iterate over the undecided dead letters of a group, oldest first within each partition.
 
         Args:
-            group: The consumer group or queue group.
+            group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
 
         Raises:
             InvalidRequest: `where` has an unknown key.
             LogClusterError: The dead-letter topic cannot be read.
         """
-        is_wanted = _filter(group, where)
-        name = await self._source(group, topic)
-        if not await self._exists(name):
-            return
-        ends = await self._client.admin.list_offsets(name)
-        async with aclosing(self._undecided(name, ends, is_wanted)) as letters:
+        is_wanted = _filter(where)
+        try:
+            source = await locate(self._client.admin, group, topic)
+        except InvalidRequest as error:
+            if error.facts.get("reason") == NO_DEAD_LETTER_QUEUE:
+                return
+            raise
+        async with aclosing(self._letters(group, source, is_wanted)) as letters:
             async for letter in letters:
                 yield letter
 
@@ -145,11 +177,14 @@ class DeadLetters:
         Dead letters that are written during the call are not included. After an interruption, call this method again to
         continue.
 
+        The dead letters of an AMQP or SQS queue are copied to that queue only, and then removed from their dead-letter
+        queue. If the call is interrupted in between and not repeated within five minutes, up to 500 arrive twice.
+
         Args:
-            group: The consumer group or queue group.
+            group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
             only_group: For a queue, redeliver the original record to this group only, without writing a copy. The
                 original must still be in the log. After an interruption, up to 500 records may be delivered twice.
             to: An existing topic to write to instead of the original one. Cannot be combined with `only_group`.
@@ -184,11 +219,16 @@ class DeadLetters:
             to=to,
         )
         work.limit(select, should_stop)
+        is_wanted, source = _filter(where), await locate(admin, group, topic)
+        if isinstance(source, LetterQueue) and await named_queue(admin, group):
+            work.only_group = False  # the original is gone, and a copy reaches no other queue
         if to is None:
-            work.targets = RedriveTargets(admin, group, named_topic=(where or {}).get("topic"), only_group=only_group)
+            work.targets = await targets_of(
+                admin, group, source, named_topic=(where or {}).get("topic"), only_group=work.only_group
+            )
         else:
             await admin.describe_topic(to)
-        receipt = await self._settle(group, work, where=where, topic=topic, dry_run=dry_run)
+        receipt = await self._settle(group, source, work, is_wanted, dry_run=dry_run)
         if not dry_run or only_group:
             return receipt
         try:
@@ -198,7 +238,8 @@ class DeadLetters:
                 f"cannot tell which other groups would receive the records: {error.message}",
                 hint=f"{error.hint}; to reach only the group's own queue, use --only-group (`only_group=True`)",
             ) from error
-        others = {name: tuple(sorted(groups - {group})) for name, groups in readers.items() if groups - {group}}
+        own = {name: {group, name} if isinstance(source, LetterQueue) else {group} for name in readers}
+        others = {name: tuple(sorted(groups - own[name])) for name, groups in readers.items() if groups - own[name]}
         compacted, unknown = await find_compaction(admin, receipt.topics)
         return replace(receipt, other_groups=others, compacted_topics=compacted, unchecked_topics=unknown)
 
@@ -219,10 +260,10 @@ class DeadLetters:
         deleted.
 
         Args:
-            group: The consumer group or queue group.
+            group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
             dry_run: Only count the dead letters.
             on_progress: A function that receives the receipt so far after each transaction.
             select: Limits the call to certain dead letters, in addition to `where`.
@@ -242,21 +283,12 @@ class DeadLetters:
         """
         work = DeadLetterJob(self._client.admin, self._context.clock, "purged", rate=None, on_progress=on_progress)
         work.limit(select, should_stop)
-        return await self._settle(group, work, where=where, topic=topic, dry_run=dry_run)
+        is_wanted = _filter(where)
+        return await self._settle(
+            group, await locate(self._client.admin, group, topic), work, is_wanted, dry_run=dry_run
+        )
 
     # Reading.
-
-    async def _topic_of(self, group: str) -> str:
-        return (await self._client.admin.describe_group_config(group))[_TOPIC_SETTING].value
-
-    async def _source(self, group: str, topic: str | None) -> str:
-        name = topic or await self._topic_of(group)
-        if await is_cloud_queue(self._client.admin, name):
-            raise InvalidRequest(
-                f"the dead letters of {group!r} are messages of the SQS queue {name!r}",
-                hint=f"see them with `logcluster queue peek {name} {name}`; StartMessageMoveTask sends them back",
-            )
-        return name
 
     async def _exists(self, topic: str) -> bool:
         """Raises TopicAuthorizationFailed for a topic that is hidden from the caller."""
@@ -287,9 +319,44 @@ class DeadLetters:
                 if record.offset % _RECORDS_PER_PAUSE == _RECORDS_PER_PAUSE - 1:
                     await self._context.clock.sleep_ms(1)  # a mere yield starves a server on the same event loop
 
+    async def _cloud_listings(self, name: QueueName) -> builtins.list[DeadLetterListing]:
+        state = (await LetterQueue.open(self._client.admin, name)).state
+        listing = DeadLetterListing(
+            group=name.group,
+            topic=name.group,
+            undecided_count=state.depth,
+            settled_count=0,
+            oldest_ms=state.oldest_timestamp_ms,
+            name=name,
+            holder=name,
+        )
+        return [listing] if state.depth else []
+
+    async def _amqp_listings(self, name: QueueName, directory: QueueDirectory) -> builtins.list[DeadLetterListing]:
+        try:
+            holder = await LetterQueue.open(self._client.admin, name)
+        except UnknownTopicOrPartition:  # deleted since it was listed
+            return []
+        if holder.has_consumers:  # it may be a busy work queue behind a delay queue
+            return []
+        survey = self._queue_surveys.get(holder.topic)
+        if survey is None or not survey.describes(holder):
+            survey = self._queue_surveys[holder.topic] = QueueSurvey(holder.topic_id)
+        await survey.read_on(holder)
+        return [
+            DeadLetterListing(
+                group=group,
+                topic=holder.topic,
+                undecided_count=count,
+                settled_count=0,
+                oldest_ms=survey.oldest_ms[group],
+                name=directory.names.get(group),
+                holder=name,
+            )
+            for group, count in survey.counts.items()
+        ]
+
     async def _listings(self, topic: str) -> builtins.list[DeadLetterListing]:
-        if await is_cloud_queue(self._client.admin, topic):
-            return await cloud_queue_listings(self._client.admin, topic)
         # Most queues have no dead-letter topic, and `describe_topic` would wait for each to appear.
         if (facts := await find_topic(AdminCalls(self._context), topic)) is None:
             self._surveys.pop(topic, None)
@@ -347,14 +414,20 @@ class DeadLetters:
                 found[record.partition].add(record)
         return found
 
-    async def _undecided(
-        self,
-        topic: str,
-        ends: Sequence[int],
-        is_wanted: Callable[[DeadLetter], bool],
-        work: DeadLetterJob | None = None,
+    def _letters(
+        self, group: str, source: str | LetterQueue, is_wanted: Filter, work: DeadLetterJob | None = None
     ) -> AsyncGenerator[DeadLetter, None]:
-        undecided = await self._find_undecided(topic, ends, work)
+        """The undecided dead letters that are wanted, and that the job admits."""
+        if isinstance(source, LetterQueue):
+            return _in_queue(group, source, is_wanted, work)
+        return self._in_topic(group, source, is_wanted, work)
+
+    async def _in_topic(
+        self, group: str, topic: str, is_wanted: Filter, work: DeadLetterJob | None
+    ) -> AsyncGenerator[DeadLetter, None]:
+        if not await self._exists(topic):
+            return
+        undecided = await self._find_undecided(topic, await self._client.admin.list_offsets(topic), work)
         spans = {partition: found.offsets.bounds() for partition, found in undecided.items()}
         async with aclosing(self._records(topic, spans)) as records:
             async for record in records:
@@ -362,7 +435,7 @@ class DeadLetters:
                     return
                 is_undecided = record.offset in undecided[record.partition].offsets
                 history = read_history(record.headers) if is_undecided else None
-                if history is None:
+                if history is None or history.group != group:
                     continue
                 letter = DeadLetter(record=record, history=history, redrive_count=redrive_count(record.headers))
                 if is_wanted(letter) and (work is None or await work.admits(letter)):
@@ -371,46 +444,34 @@ class DeadLetters:
     # Settling.
 
     async def _settle(
-        self, group: str, work: DeadLetterJob, *, where: Where | None, topic: str | None, dry_run: bool
+        self, group: str, source: str | LetterQueue, work: DeadLetterJob, is_wanted: Filter, *, dry_run: bool
     ) -> DeadLetterReceipt:
-        is_wanted = _filter(group, where)
-        name = await self._source(group, topic)
+        holder, name = (source, source.topic) if isinstance(source, LetterQueue) else (None, source)
         work.receipt = DeadLetterReceipt(group=group, topic=name, is_dry_run=dry_run)
         if name == work.to:
             raise InvalidRequest(f"dead letters cannot be redriven to {name!r}, which is their dead-letter topic")
-        if await is_amqp_queue(self._client.admin, name):
-            raise InvalidRequest(
-                f"the dead letters of {group!r} are messages of the AMQP queue in topic {name!r}, whose consumers "
-                "would receive the marks of a redrive or purge",
-                hint="consume them from that queue",
-            )
         if not await self._exists(name):
-            if await is_cloud_queue(self._client.admin, group):  # `groups` lists it if it is a dead-letter queue
-                raise InvalidRequest(
-                    f"{group!r} is an SQS queue, and has no dead-letter topic",
-                    hint="use StartMessageMoveTask to send its messages back, or PurgeQueue to delete them",
-                )
             return work.receipt
         if dry_run:
-            ends = await self._client.admin.list_offsets(name)
-            async for letter in self._undecided(name, ends, is_wanted, work):
+            async for letter in self._letters(group, source, is_wanted, work):
                 work.count([letter])
             return work.receipt
-        # Whoever has settled letters before is fenced when the block is entered, and has written nothing behind `ends`.
-        async with self._client.producer(transactional_id=f"{SETTLED_HEADER}:{name}") as producer:
-            ends = await self._client.admin.list_offsets(name)
+        if holder is not None:
+            await holder.check_removal()
+        # An earlier call on a topic is fenced when the block is entered, so it writes no mark that is not read below.
+        async with self._client.producer(transactional_id=None if holder else f"{SETTLED_HEADER}:{name}") as producer:
             batch: builtins.list[DeadLetter] = []
             size_bytes = 0
-            async with aclosing(self._undecided(name, ends, is_wanted, work)) as letters:
+            async with aclosing(self._letters(group, source, is_wanted, work)) as letters:
                 async for letter in letters:
                     batch.append(letter)
                     size_bytes += len(letter.record.value or b"")
                     if len(batch) >= work.batch_records_max or size_bytes >= BATCH_SIZE_BYTES_MAX:
-                        await work.settle(producer, batch)
+                        await work.settle(producer, batch, holder)
                         batch, size_bytes = [], 0
             if batch and not work.stops():
-                await work.settle(producer, batch)
-        if work.how == "purged" and not work.receipt.is_stopped:
+                await work.settle(producer, batch, holder)
+        if work.how == "purged" and holder is None and not work.receipt.is_stopped:
             await self._delete_settled(name)
         return work.receipt
 
@@ -425,7 +486,27 @@ class DeadLetters:
             await self._client.admin.delete_records(before)
 
 
-def _filter(group: str, where: Where | None) -> Callable[[DeadLetter], bool]:
+async def _in_queue(
+    group: str, holder: LetterQueue, is_wanted: Filter, work: DeadLetterJob | None
+) -> AsyncGenerator[DeadLetter, None]:
+    offsets = None if work is None else work.selection.offsets
+    held_keys: set[bytes | None] = set()
+    async with aclosing(holder.messages(holder.span if offsets is None else offsets.get(0, range(0)))) as messages:
+        async for message in messages:
+            if work is not None and work.stops():
+                return
+            letter = holder.letter_of(message.record, group)
+            if letter is None or not is_wanted(letter):
+                continue
+            # The later messages of a FIFO group must not overtake one that stays.
+            is_held = message.state in ("in_flight", "archiving") or message.record.key in held_keys
+            if is_held and is_fifo(holder.topic):
+                held_keys.add(message.record.key)
+            if work is None or await work.admits(letter, IN_FLIGHT if is_held else holder.obstacle(letter, group)):
+                yield letter
+
+
+def _filter(where: Where | None) -> Filter:
     """What decides whether a letter is meant."""
     given = dict(where or {})
     unknown = [name for name in given if name not in WHERE]
@@ -438,8 +519,7 @@ def _filter(group: str, where: Where | None) -> Callable[[DeadLetter], bool]:
     def is_wanted(letter: DeadLetter) -> bool:
         history = letter.history
         return (
-            history.group == group
-            and error in history.error
+            error in history.error
             and (key is None or letter.record.key == key.encode())
             and all(getattr(history, name) == value for name, value in given.items())
         )

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.client.redrive.values import DeadLetterListing
     from logcluster.client.transactions.prepared import PreparedFacts
+    from logcluster.model.queue_names import QueueName
 
 UNDECIDED_MS_MAX: Final = 60 * 60 * 1000
 
@@ -60,26 +61,27 @@ def undecided(found: Sequence[PreparedFacts], now_ms: int) -> list[Check]:
 
 
 async def _queues(client: Client) -> list[QueueFacts]:
-    groups = list(dict.fromkeys(queue.group for queue in await client.admin.queues.list(allow_partial=True)))
+    directory = await client.admin.queues.directory(allow_partial=True)
 
-    async def describe(group: str) -> QueueFacts | None:
+    async def describe(name: QueueName) -> QueueFacts | None:
         try:
-            return await client.admin.queues.describe(group)
+            return await client.admin.queues.describe(name)
         except QueueNotFound:  # deleted since it was listed
             return None
 
-    return [facts for facts in await fan_out(describe, groups, limit=CONCURRENT_REQUESTS) if facts is not None]
+    wanted = [name for name in directory.names.values() if not name.is_exclusive]
+    return [facts for facts in await fan_out(describe, wanted, limit=CONCURRENT_REQUESTS) if facts is not None]
 
 
 def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
     """Whether partitions wait for an operator or are stalled, and whether there is work without workers."""
     blocked = [
-        f"{item.topic}-{item.partition} of {facts.group} at {item.blocked_offset}"
+        f"{item.topic}-{item.partition} of {facts.title} at {item.blocked_offset}"
         for facts in found
         for item in facts.blocked
     ]
-    alone = [f"{facts.group} ({count(facts.depth, 'record')})" for facts in found if facts.lacks_workers]
-    total = count(len(found), "group")
+    alone = [f"{facts.title} ({count(facts.depth, 'record')})" for facts in found if facts.lacks_workers]
+    total = count(len(found), "queue")
     results = [
         passed("queues-blocked", "", f"none of {total}"),
         passed("queues-without-workers", "", f"none of {total}"),
@@ -93,12 +95,18 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
         found_text = f"{count(len(blocked), 'partition')} blocked by a failed record: {names(blocked)}"
         results[0] = warned("queues-blocked", "", found_text, step)
     if alone:
-        step = "start workers, or run `logcluster queue delete GROUP` if the queue is no longer used"
+        step = (
+            "start their consumers, or run `logcluster queue delete QUEUE` if one is no longer used; for a dead-letter "
+            "queue, see `logcluster dlq ls`"
+        )
         results[1] = warned("queues-without-workers", "", f"unfinished records but no workers: {names(alone)}", step)
     stalls = [stall for facts in found for stall in facts.stalls]
     if stalled := [stall_name(stall) for stall in stalls if stall.reason not in ("blocked", "log-pinned")]:
         step = "run `logcluster queue describe GROUP` for the cause and the remedy"
         results[2] = warned("queues-stalled", "", f"no progress: {names(stalled)}", step)
+    if unknown := [facts.title for facts in found if facts.state == "unknown"]:
+        step = "run `logcluster queue describe QUEUE` for the cause"
+        results.append(warned("queues-unknown", "", f"the state is unknown: {names(unknown)}", step))
     return results + [
         warned("queues-log-pinned", stall.group, f"in {stall.topic}-{stall.partition}, {stall.message}", stall.hint)
         for stall in stalls
@@ -142,18 +150,12 @@ def dead_letters(found: Sequence[DeadLetterListing], now_ms: int) -> list[Check]
     shown = []
     for listing in waiting:
         age = "" if listing.oldest_ms is None else f", oldest {span_text(max(0, now_ms - listing.oldest_ms))}"
-        shown.append(f"{listing.group} ({listing.undecided_count:,}{age})")
-    steps = []
-    if not all(listing.is_cloud_queue for listing in waiting):
-        steps.append(
-            "inspect them with `logcluster dlq show GROUP`, then run `logcluster dlq redrive GROUP` or "
-            "`logcluster dlq purge GROUP`"
-        )
-    if any(listing.is_cloud_queue for listing in waiting):
-        steps.append(
-            "for an SQS queue, use `logcluster queue peek GROUP GROUP`, then StartMessageMoveTask or PurgeQueue"
-        )
-    return [warned("dead-letters", "", f"undecided dead letters: {names(shown)}", "; ".join(steps))]
+        shown.append(f"{listing.title} ({listing.undecided_count:,}{age})")
+    step = (
+        "inspect them with `logcluster dlq show QUEUE`, then run `logcluster dlq redrive QUEUE` or "
+        "`logcluster dlq purge QUEUE`"
+    )
+    return [warned("dead-letters", "", f"undecided dead letters: {names(shown)}", step)]
 
 
 QUESTIONS: Final = (

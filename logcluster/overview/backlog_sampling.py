@@ -7,10 +7,12 @@ from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from logcluster.client.admin.queue_directory import QueueDirectory
 from logcluster.model.errors import TransactionalIdNotFound
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.overview.cluster_checks import OVERDUE_MS_MAX
 from logcluster.overview.dead_letter_counting import RECHECK_MS, DeadLetterCounter, DeadLetterCounts, Version
+from logcluster.overview.queue_rates import QueueRates, measure
 from logcluster.overview.refresh import Fact, Rotation, is_denial
 from logcluster.overview.snapshot import EndOffset, GroupSnapshot, QueueSnapshot
 from logcluster.overview.steps import Steps, each
@@ -18,7 +20,7 @@ from logcluster.overview.steps import Steps, each
 if TYPE_CHECKING:
     from logcluster.client.admin.group_descriptions import GroupListing
     from logcluster.client.admin.lag import PartitionLag
-    from logcluster.client.admin.queue_descriptions import QueueFacts, QueueListing
+    from logcluster.client.admin.queue_descriptions import QueueFacts
     from logcluster.client.admin.transactions import TransactionFacts
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import TopicFacts
@@ -44,6 +46,7 @@ CHEAP_COUNT_MS_MAX: Final = 1_000
 class _QueueState(NamedTuple):
     facts: QueueFacts
     is_paused: bool
+    rates: QueueRates
 
 
 class BacklogSampler:
@@ -58,12 +61,13 @@ class BacklogSampler:
         self, client: Client, clock: Clock, scope: TaskScope, *, timeout_ms: int, costly_every_ms: int
     ) -> None:
         self._client = client
+        self._clock = clock
         self._costly_every_ms = costly_every_ms
         self._per_round = 0
         self._sees_all = False
         self._counter = DeadLetterCounter(client, clock)
         self.group_list: Fact[list[GroupListing]] = Fact(scope, clock, timeout_ms=timeout_ms)
-        self.queue_list: Fact[dict[str, list[QueueListing]]] = Fact(scope, clock, timeout_ms=timeout_ms)
+        self.queue_list: Fact[QueueDirectory] = Fact(scope, clock, timeout_ms=timeout_ms)
         self.dead_letters: Fact[DeadLetterCounts] = Fact(scope, clock, timeout_ms=COUNT_TIMEOUT_MS)
         self.transactions: Fact[list[TransactionFacts]] = Fact(scope, clock, timeout_ms=timeout_ms)
         self.prepared: Fact[list[PreparedFacts]] = Fact(scope, clock, timeout_ms=timeout_ms)
@@ -79,8 +83,13 @@ class BacklogSampler:
             self._describe_queue,
             clock,
             timeout_ms=QUEUE_TIMEOUT_MS,
-            is_busy=lambda state: bool(state.facts.depth or state.facts.sessions),
+            is_busy=lambda state: bool(state.facts.depth or state.facts.consumer_count or state.facts.has_receivers),
         )
+
+    @property
+    def directory(self) -> QueueDirectory:
+        """The latest list of the queues."""
+        return self.queue_list.value or QueueDirectory()
 
     @property
     def is_count_cheap(self) -> bool:
@@ -123,18 +132,19 @@ class BacklogSampler:
         """
         self._sees_all, self._per_round = sees_all, per_round
         self.group_list.refresh(partial(self._client.admin.groups.list, allow_partial=True))
-        self.queue_list.refresh(self._list_queues, every_ms=self._costly_every_ms, version=len(topics))
+        list_queues = partial(self._client.admin.queues.directory, allow_partial=True)
+        self.queue_list.refresh(list_queues, every_ms=self._costly_every_ms, version=len(topics))
         self._lag_round.refresh(self._ask_lags)
         self._queue_round.refresh(self._ask_queues)
         self.transactions.refresh(self._open_transactions, every_ms=TRANSACTIONS_EVERY_MS)
         self.prepared.refresh(
             partial(self._client.admin.transactions.prepared, allow_partial=True), every_ms=TRANSACTIONS_EVERY_MS
         )
-        versions = self._counter.versions(topics, end_offsets, self._depth_of)
+        versions = self._counter.versions(topics, end_offsets, self._content_of)
         self.dead_letters.refresh(
             partial(self._count, versions, sees_all=sees_all),
             every_ms=RECHECK_MS,
-            version=(versions, set(self.queue_list.value or ())),  # a new queue may name any dead-letter topic
+            version=(versions, set(self._groups())),  # a new queue may name any dead-letter topic
             changed_ms=min(COUNT_PAUSE_MS_MAX, max(COUNT_PAUSE_MS_MIN, COUNT_PAUSE_FACTOR * self.dead_letters.cost_ms)),
         )
 
@@ -157,31 +167,38 @@ class BacklogSampler:
     def queues(self) -> Steps[tuple[QueueSnapshot, ...]]:
         """Return the queues of the latest list."""
 
-        def snapshot(item: tuple[str, list[QueueListing]]) -> QueueSnapshot:
-            group, topics = item[0], tuple(listing.topic for listing in item[1])
+        directory = self.directory
+
+        def snapshot(group: str) -> QueueSnapshot:
+            topics = tuple(listing.topic for listing in directory.listings[group])
             reading = self._queues.readings.get(group)
             if reading is None or reading.value is None:
                 return QueueSnapshot(group=group, topics=topics, error=None if reading is None else reading.error)
-            state = reading.value
-            return QueueSnapshot(group=group, topics=topics, facts=state.facts, is_paused=state.is_paused)
+            facts, is_paused, rates = reading.value
+            return QueueSnapshot(group=group, topics=topics, facts=facts, is_paused=is_paused, rates=rates)
 
-        return tuple((yield from each((self.queue_list.value or {}).items(), snapshot)))
+        return tuple((yield from each(self._groups(), snapshot)))
 
-    def _depth_of(self, group: str) -> int | None:
+    def _groups(self) -> list[str]:
+        """Exclusive queues are not sampled: there can be one for each connection, and they end with it."""
+        return [group for group, name in self.directory.names.items() if not name.is_exclusive]
+
+    def _state_of(self, group: str) -> _QueueState | None:
         reading = self._queues.readings.get(group)
-        return None if reading is None or reading.value is None else reading.value.facts.depth
+        return None if reading is None else reading.value
 
-    async def _list_queues(self) -> dict[str, list[QueueListing]]:
-        by_group: dict[str, list[QueueListing]] = {}
-        for listing in await self._client.admin.queues.list(allow_partial=True):
-            by_group.setdefault(listing.group, []).append(listing)
-        return by_group
+    def _content_of(self, group: str) -> object:
+        state = self._state_of(group)
+        return state and (state.facts.depth, bool(state.facts.consumer_count))
 
     async def _describe_queue(self, group: str) -> _QueueState:
         # The list of all queues does not say how many partitions are hidden.
-        listings = (self.queue_list.value or {}).get(group, ()) if self._sees_all else ()
-        facts = await self._client.admin.queues.describe(group, listings=listings)
-        return _QueueState(facts, bool(facts.depth) and not facts.in_flight_count and await self._is_paused(group))
+        listings = self.directory.listings.get(group, ()) if self._sees_all else ()
+        facts = await self._client.admin.queues.describe(self.directory.name_of(group), listings=listings)
+        earlier = self._state_of(group)
+        rates = measure(facts, self._clock.monotonic_ms(), None if earlier is None else earlier.rates)
+        is_paused = bool(facts.depth) and not facts.in_flight_count and await self._is_paused(group)
+        return _QueueState(facts, is_paused, rates)
 
     async def _is_paused(self, group: str) -> bool:
         admin = self._client.admin
@@ -196,7 +213,7 @@ class BacklogSampler:
         await self.queue_list.settled()
         if self.queue_list.value is None and self.queue_list.error is not None:
             raise copy(self.queue_list.error)  # any queue may have a dead-letter topic with a name of its own
-        return await self._counter.count(versions, list(self.queue_list.value or ()), sees_all=sees_all)
+        return await self._counter.count(versions, self._groups(), sees_all=sees_all, directory=self.directory)
 
     async def _ask_lags(self) -> None:
         await self.group_list.settled()
@@ -204,7 +221,7 @@ class BacklogSampler:
 
     async def _ask_queues(self) -> None:
         await self.queue_list.settled()
-        await self._queues.run_round(self.queue_list.value or {}, self._per_round)
+        await self._queues.run_round(self._groups(), self._per_round)
 
     async def _open_transactions(self) -> list[TransactionFacts]:
         admin = self._client.admin.transactions

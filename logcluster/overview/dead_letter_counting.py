@@ -6,12 +6,14 @@ from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.core.metadata.group_config import dead_letter_topic
+from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.model.queues import QueuePolicy
 from logcluster.model.rights import AclOperation, ResourceType
 
 if TYPE_CHECKING:
+    from logcluster.client.admin.queue_directory import QueueDirectory
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import TopicFacts
     from logcluster.client.redrive.values import DeadLetterListing
@@ -43,7 +45,7 @@ class DeadLetterCounter:
     def __init__(self, client: Client, clock: Clock) -> None:
         self._client = client
         self._clock = clock
-        self._topic_of: dict[str, str] = {}
+        self._topics_of: dict[str, tuple[str, ...]] = {}
         self._readable: dict[str, bool] = {}
         self._counted: dict[str, tuple[Version | None, list[DeadLetterListing]]] = {}
         self._checked_ms = 0
@@ -57,18 +59,18 @@ class DeadLetterCounter:
         self,
         topics: Mapping[str, TopicFacts],
         end_offsets: Mapping[Any, EndOffset],
-        depth_of: Callable[[str], int | None],
+        content_of: Callable[[str], object],
     ) -> dict[str, Version]:
         """Return for each dead-letter topic a value that changes with its count.
 
         Args:
-            depth_of: The depth of a group's queue. Messages leave an SQS dead-letter queue without a write to it.
+            content_of: A value that changes with a queue. Messages leave a dead-letter queue without a write to it.
         """
-        configured = set(self._topic_of.values())
+        configured = self._configured()
         return {
             name: (
                 topic.topic_id,
-                depth_of(name),
+                content_of(name),
                 *(end_offsets.get((name, one.partition), (None,))[0] for one in topic.partitions),
             )
             for name, topic in topics.items()
@@ -76,7 +78,12 @@ class DeadLetterCounter:
         }
 
     async def count(
-        self, versions: Mapping[str, Version], queue_groups: Collection[str], *, sees_all: bool
+        self,
+        versions: Mapping[str, Version],
+        queue_groups: Collection[str],
+        *,
+        sees_all: bool,
+        directory: QueueDirectory,
     ) -> DeadLetterCounts:
         """Bring the counts up to date.
 
@@ -85,26 +92,37 @@ class DeadLetterCounter:
         """
         if self._is_expired or self._clock.monotonic_ms() - self._checked_ms >= RECHECK_MS:
             self._is_expired, self._checked_ms = False, self._clock.monotonic_ms()
-            self._topic_of, self._readable, self._counted = {}, {}, {}
+            self._topics_of, self._readable, self._counted = {}, {}, {}
         for group in queue_groups:
-            if group not in self._topic_of:
-                self._topic_of[group] = await self._ask_topic(group, sees_all=sees_all)
-        names = sorted({*versions, *self._topic_of.values()})
+            if directory.name_of(group).protocol == "amqp":
+                self._topics_of[group] = directory.dead_letter_queues.get(group, ())
+            elif group not in self._topics_of:
+                self._topics_of[group] = (await self._ask_topic(group, sees_all=sees_all),)
+        names = sorted({*versions, *self._configured()})
         for name in names:
             if name not in self._readable:
                 self._readable[name] = sees_all or await self._may_count(name)
             if self._readable[name] and (name not in self._counted or self._counted[name][0] != versions.get(name)):
-                self._counted[name] = versions.get(name), await self._client.dead_letters.groups(topics=[name])
+                self._counted[name] = (
+                    versions.get(name),
+                    await self._client.dead_letters.groups(topics=[name], directory=directory),
+                )
         hidden = frozenset(name for name in names if not self._readable[name])
         return DeadLetterCounts(
             tuple(listing for name in names if name not in hidden for listing in self._counted[name][1]),
             hidden,
-            frozenset(group for group, name in self._topic_of.items() if name in hidden),
-            {group: name for group, name in self._topic_of.items() if name.startswith(TOPIC_PREFIX)},
+            directory.hidden_dead_letters
+            | {group for group, own in self._topics_of.items() if hidden.intersection(own)},
+            {group: name for group, own in self._topics_of.items() for name in own if name.startswith(TOPIC_PREFIX)},
         )
 
+    def _configured(self) -> set[str]:
+        return {name for own in self._topics_of.values() for name in own}
+
     async def _may_count(self, topic: str) -> bool:
-        if topic.startswith(TOPIC_PREFIX) and not await self._may(AclOperation.DESCRIBE, ResourceType.GROUP, topic):
+        if topic.startswith(NAMED_QUEUE_PREFIXES) and not await self._may(
+            AclOperation.DESCRIBE, ResourceType.GROUP, topic
+        ):
             return False
         return await self._may(AclOperation.READ, ResourceType.TOPIC, topic)
 

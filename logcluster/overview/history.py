@@ -32,7 +32,7 @@ MEASURES: Final = {
     "broker": ("bytes_in", "bytes_out", "cpu", "memory"),
     "topic": ("records_in", "bytes_in"),
     "group": ("lag", "lag_seconds", "records_out"),
-    "queue": ("depth", "in_flight", "dead_letters"),
+    "queue": ("depth", "in_flight", "dead_letters", "records_in", "records_out"),
 }
 """Records and bytes in and out are per second, `cpu` is in percent of a core, and `memory` is in bytes."""
 
@@ -128,7 +128,7 @@ class History:
             self._subjects.clear()
         at_ms = snapshot.at_ms
         self._wall_offset_ms = snapshot.time_ms - at_ms
-        series_count = 2 * len(view.topics) + 3 * (len(view.groups) + len(view.queues))
+        series_count = 2 * len(view.topics) + 3 * len(view.groups) + 5 * len(view.queues)
         spacing_ms = max(SPACING_MS_MIN, series_count * SPAN_MS // POINTS_MAX)
         since_ms = at_ms - self._times[-1][0] if self._times else spacing_ms
         is_due = since_ms >= spacing_ms
@@ -180,4 +180,5 @@ def _values_of(snapshot: Snapshot, view: View) -> Iterator[_Values]:
         lag = group.total.records, group.total.seconds, group.trend.consumed_per_second
         yield _Values("group", group.group, b"", lag)
     for queue in view.queues:
-        yield _Values("queue", queue.group, b"", (queue.depth, queue.in_flight, queue.dead_letters))
+        figures = queue.depth, queue.in_flight, queue.dead_letters, queue.in_per_second, queue.out_per_second
+        yield _Values("queue", queue.group, b"", figures)

@@ -264,7 +264,9 @@ class Sampler:
             or offline.get("groups"),
             queues=queues,
             queues_error=_why_old(backlog.queue_list, "the brokers have not listed their queues yet")
-            or offline.get("queues"),
+            or offline.get("queues")
+            or backlog.directory.amqp_error,
+            queue_directory=backlog.directory,
             dead_letters=None if counts is None or is_all_hidden else counts.listings,
             dead_letters_hidden=frozenset() if counts is None else counts.hidden_groups,
             dead_letter_queues={} if counts is None else counts.cloud_queues,

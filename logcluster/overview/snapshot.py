@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
+from logcluster.client.admin.queue_directory import QueueDirectory
+
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import QuorumFacts
     from logcluster.client.admin.lag import PartitionLag
@@ -19,6 +21,7 @@ if TYPE_CHECKING:
     from logcluster.model.balance import BalanceStatus
     from logcluster.model.errors import LogClusterError
     from logcluster.model.ids import TopicPartition
+    from logcluster.overview.queue_rates import QueueRates
     from logcluster.overview.scraped_metrics import Metrics
 
 
@@ -89,6 +92,7 @@ class QueueSnapshot:
     facts: QueueFacts | None = None
     is_paused: bool = False
     """Whether records are known to wait because the queue is paused."""
+    rates: QueueRates | None = None
     error: LogClusterError | None = None
     """Why the state is unknown. None if it has not been requested yet."""
 
@@ -116,6 +120,8 @@ class Snapshot:
     groups_error: str | None = None
     """Why the list of groups is old or missing."""
     queues: tuple[QueueSnapshot, ...] = ()
+    queue_directory: QueueDirectory = field(default_factory=QueueDirectory)
+    """The names of the queues, including the exclusive ones that `queues` omits."""
     queues_error: str | None = None
     """Why the list of queues is old or missing."""
     dead_letters: tuple[DeadLetterListing, ...] | None = None

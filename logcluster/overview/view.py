@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from logcluster.client.admin.lag import LagSample, LagTotal, LagTrend, compare
 from logcluster.model.ids import TopicPartition
+from logcluster.model.queue_names import QueueName
 from logcluster.overview import scraped_metrics as names
 from logcluster.overview.cluster_checks import is_under_minimum
 from logcluster.overview.health import assess
@@ -134,6 +135,10 @@ class QueueRow:
 
     group: str
     topics: tuple[str, ...]
+    name: str = ""
+    """The name that the queue's clients use."""
+    protocol: str = "native"
+    virtual_host: str | None = None
     state: str = "unknown"
     """`blocked`, `stalled`, `no-workers` (records are waiting), `working`, `idle` or `unknown`."""
     is_paused: bool = False
@@ -142,6 +147,11 @@ class QueueRow:
     in_flight: int | None = None
     delayed: int | None = None
     workers: int | None = None
+    """The workers and AMQP consumers."""
+    has_receivers: bool = False
+    """Whether receivers without a session, which cannot be counted, are at work."""
+    in_per_second: float | None = None
+    out_per_second: float | None = None
     oldest_seconds: float | None = None
     """The age of the oldest unfinished record; 0 if there is none."""
     blocked_partitions: int | None = None
@@ -153,6 +163,11 @@ class QueueRow:
     dead_letters: int | None = None
     is_hidden: bool = False
     """Whether the caller may see the queue in the list, but may not describe it."""
+
+    @property
+    def title(self) -> str:
+        """The name, with the virtual host unless that is the default one."""
+        return str(QueueName(name=self.name or self.group, group=self.group, virtual_host=self.virtual_host))
 
     @property
     def needs_operator(self) -> bool:
@@ -239,7 +254,7 @@ def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
     groups.sort(key=lambda row: (-(row.total.records or 0), row.is_hidden, row.group))
     waiting = [listing for listing in after.dead_letters or () if listing.undecided_count]
     waiting.sort(key=lambda listing: (-listing.undecided_count, listing.group))
-    counts = _dead_letter_counts(waiting, after.dead_letter_queues)
+    counts = dead_letter_counts(waiting, after.dead_letter_queues)
     queues = yield from each(after.queues, lambda queue: _queue_row(queue, counts[queue.group], after))
     queues.sort(key=lambda row: (not row.needs_operator, -(row.depth or 0), row.is_hidden, row.group))
     return View(
@@ -488,7 +503,7 @@ def _group_row(before: GroupSnapshot | None, after: GroupSnapshot, topics: Mappi
     )
 
 
-def _dead_letter_counts(listings: Sequence[DeadLetterListing], dead_letter_queues: Mapping[str, str]) -> Counter[str]:
+def dead_letter_counts(listings: Sequence[DeadLetterListing], dead_letter_queues: Mapping[str, str]) -> Counter[str]:
     """Count by group. The messages of an SQS dead-letter queue count for every queue that uses it."""
     counts: Counter[str] = Counter()
     for listing in listings:
@@ -500,38 +515,40 @@ def _dead_letter_counts(listings: Sequence[DeadLetterListing], dead_letter_queue
 
 
 def _queue_row(queue: QueueSnapshot, dead_letters: int, snapshot: Snapshot) -> QueueRow:
-    facts, now_ms = queue.facts, snapshot.time_ms
-    dead_count = None if snapshot.dead_letters is None or queue.group in snapshot.dead_letters_hidden else dead_letters
-    if facts is None or not facts.partitions:
-        unknown = 0 if facts is None else len(facts.failures)
-        return QueueRow(
-            group=queue.group,
-            topics=queue.topics,
-            unknown_partitions=unknown,
-            dead_letters=dead_count,
-            is_hidden=is_denial(queue.error),
-        )
-    stalled = sum(stall.reason != "blocked" for stall in facts.stalls)
-    oldest_ms = facts.oldest_timestamp_ms
-    if facts.blocked or stalled:
-        state = "blocked" if facts.blocked else "stalled"
-    elif facts.depth:
-        state = "no-workers" if facts.lacks_workers else "working"
-    else:
-        state = "unknown" if facts.failures else "idle"
-    return QueueRow(
+    is_known = snapshot.dead_letters is not None and queue.group not in snapshot.dead_letters_hidden
+    name = snapshot.queue_directory.name_of(queue.group)
+    return queue_row(name, queue, dead_letters if is_known else None, snapshot.time_ms)
+
+
+def queue_row(name: QueueName, queue: QueueSnapshot, dead_letters: int | None, now_ms: int) -> QueueRow:
+    """Summarize a queue."""
+    facts, rates = queue.facts, queue.rates
+    row = QueueRow(
         group=queue.group,
         topics=queue.topics,
-        state=state,
+        name=name.name,
+        protocol=name.protocol,
+        virtual_host=name.virtual_host,
+        unknown_partitions=0 if facts is None else len(facts.failures),
+        dead_letters=dead_letters,
+        is_hidden=is_denial(queue.error),
+    )
+    if facts is None or not facts.partitions:
+        return row
+    oldest_ms = facts.oldest_timestamp_ms
+    return replace(
+        row,
+        state=facts.state,
         is_paused=queue.is_paused,
         depth=facts.depth,
         in_flight=facts.in_flight_count,
         delayed=facts.delayed_count,
-        workers=len(facts.sessions),
+        workers=facts.consumer_count,
+        has_receivers=facts.has_receivers,
+        in_per_second=None if rates is None else rates.in_per_second,
+        out_per_second=None if rates is None else rates.out_per_second,
         oldest_seconds=(None if facts.depth else 0) if oldest_ms is None else max(0, now_ms - oldest_ms) / 1000,
         blocked_partitions=len(facts.blocked),
-        stalled_partitions=stalled,
-        unknown_partitions=len(facts.failures),
+        stalled_partitions=sum(stall.reason != "blocked" for stall in facts.stalls),
         hidden_partitions=facts.hidden_partition_count,
-        dead_letters=dead_count,
     )

@@ -31,7 +31,7 @@ class LetterHistory(NamedTuple):
     partition: int
     """The original partition."""
     offset: int
-    """The original offset."""
+    """The original offset, or -1 for the dead letter of an AMQP queue, which does not record it."""
     timestamp_ms: int
     """The timestamp of the original record, in milliseconds since 1970."""
     group: str

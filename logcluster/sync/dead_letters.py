@@ -5,6 +5,7 @@ from __future__ import annotations
 import builtins
 from collections.abc import Callable, Collection, Iterator
 
+from logcluster.client.admin.queue_directory import QueueDirectory
 from logcluster.client.dead_letters import DeadLetters as _DeadLetters, Where
 from logcluster.client.redrive.settlement import OnProgress
 from logcluster.client.redrive.values import DeadLetter, DeadLetterListing, DeadLetterReceipt, DeadLetterSelection
@@ -17,7 +18,11 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
     _target: _DeadLetters
 
     def groups(
-        self, *, topics: Collection[str] | None = None, allow_partial: bool = False
+        self,
+        *,
+        topics: Collection[str] | None = None,
+        allow_partial: bool = False,
+        directory: QueueDirectory | None = None,
     ) -> builtins.list[DeadLetterListing]:
         """Return the dead-letter counts of every group, sorted by group and topic.
 
@@ -26,25 +31,26 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         Args:
             topics: The dead-letter topics to read. Defaults to all topics whose names start with `dlq.`, and all
                 dead-letter topics that are configured for queues. An SQS dead-letter queue, which several queues can
-                share, is listed under its own name.
+                share, is listed under its own name. An AMQP dead-letter queue is left out while it has consumers.
             allow_partial: Do not fail if a queue's coordinator is offline. A dead-letter topic that is configured only
                 for such a queue is then omitted, unless its name starts with `dlq.`.
+            directory: A recent result of `QueueAdmin.directory`, so that the queues are not listed again.
 
         Raises:
             TopicAuthorizationFailed: The caller has access to a queue, but not to its dead-letter topic.
             GroupAuthorizationFailed: The caller may not describe the group of an SQS dead-letter queue.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        return self._wait(self._target.groups(topics=topics, allow_partial=allow_partial))
+        return self._wait(self._target.groups(topics=topics, allow_partial=allow_partial, directory=directory))
 
     def read(self, group: str, *, where: Where | None = None, topic: str | None = None) -> Iterator[DeadLetter]:
         """Iterate over the undecided dead letters of a group, oldest first within each partition.
 
         Args:
-            group: The consumer group or queue group.
+            group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
 
         Raises:
             InvalidRequest: `where` has an unknown key.
@@ -75,11 +81,14 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         Dead letters that are written during the call are not included. After an interruption, call this method again to
         continue.
 
+        The dead letters of an AMQP or SQS queue are copied to that queue only, and then removed from their dead-letter
+        queue. If the call is interrupted in between and not repeated within five minutes, up to 500 arrive twice.
+
         Args:
-            group: The consumer group or queue group.
+            group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
             only_group: For a queue, redeliver the original record to this group only, without writing a copy. The
                 original must still be in the log. After an interruption, up to 500 records may be delivered twice.
             to: An existing topic to write to instead of the original one. Cannot be combined with `only_group`.
@@ -133,10 +142,10 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         deleted.
 
         Args:
-            group: The consumer group or queue group.
+            group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. Defaults to the group's `queue.dead.letter.topic` setting.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
             dry_run: Only count the dead letters.
             on_progress: A function that receives the receipt so far after each transaction.
             select: Limits the call to certain dead letters, in addition to `where`.

@@ -6,8 +6,10 @@ import builtins
 from collections.abc import Collection, Mapping
 
 from logcluster.client.admin.queue_descriptions import Decision, QueuedRecord, QueueFacts, QueueListing
+from logcluster.client.admin.queue_directory import QueueDirectory
 from logcluster.client.admin.queues import QueueAdmin as _QueueAdmin
 from logcluster.client.records import ConsumerRecord
+from logcluster.model.queue_names import QueueName
 from logcluster.model.queues import QueueStall
 from logcluster.sync.blocking import Blocking
 
@@ -29,6 +31,25 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         """
         return self._wait(self._target.list(allow_partial=allow_partial))
 
+    def directory(self, *, allow_partial: bool = False) -> QueueDirectory:
+        """Return the queues of all protocols, with the names that their clients use.
+
+        Args:
+            allow_partial: Omit what an offline coordinator knows, instead of failing.
+
+        Raises:
+            LogClusterError: As `list`.
+        """
+        return self._wait(self._target.directory(allow_partial=allow_partial))
+
+    def find(self, name: str) -> builtins.list[QueueName]:
+        """Return the AMQP and SQS queues that have a name or a group, among those that the caller may describe.
+
+        Args:
+            name: The name that the queue's clients use, such as `orders`, or its group, such as `sqs.orders`.
+        """
+        return self._wait(self._target.find(name))
+
     def configured_groups(self) -> builtins.list[str]:
         """Return the sorted names of the groups that have queue settings, including groups without a queue.
 
@@ -46,14 +67,15 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
         """
         return self._wait(self._target.stalls())
 
-    def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
+    def describe(self, group: str | QueueName, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
 
         So are partitions whose coordinator is offline. If that applies to all partitions of a topic, the topic is
         omitted; this is possible only if `offline_coordinator_count` is positive.
 
         Args:
-            group: The group name.
+            group: The group name, or a name from `directory` or `find`. Only the latter can describe an AMQP queue that
+                is exclusive or has never been used.
             listings: A recent result of `list`. If it includes the group, the queues are not listed again, which is
                 most of the brokers' work. `hidden_partition_count` and `offline_coordinator_count` are then 0.
 
@@ -83,6 +105,20 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
             CoordinatorNotAvailable: The coordinator of a partition is offline.
         """
         return self._wait(self._target.peek(group, topic, partition=partition, from_offset=from_offset, limit=limit))
+
+    def peek_once(
+        self, group: str, topic: str, partition: int, from_offset: int, limit: int
+    ) -> builtins.list[QueuedRecord]:
+        """As `peek`, but return only as many records as fit in one response. The list is empty at the queue's end.
+
+        Args:
+            group: The group name.
+            topic: The topic name.
+            partition: The partition to read.
+            from_offset: The first offset to consider.
+            limit: The maximum number of records.
+        """
+        return self._wait(self._target.peek_once(group, topic, partition, from_offset, limit))
 
     def decide(self, group: str, topic: str, partition: int, *offsets: int, decision: Decision) -> None:
         """Retry, dead-letter or drop unfinished records that no worker holds. This unblocks a blocked partition.
@@ -188,3 +224,15 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
             The progress of some partitions may have been deleted.
         """
         self._wait(self._target.delete(group, *topics))
+
+    def remove(self, name: QueueName, *topics: str) -> None:
+        """Delete an AMQP or SQS queue with its messages. For the queues of a group, this is `delete`.
+
+        Args:
+            name: A name from `directory` or `find`.
+            *topics: As for `delete`. Only a group has several.
+
+        Ctrl-C:
+            The queue may or may not have been deleted.
+        """
+        self._wait(self._target.remove(name, *topics))

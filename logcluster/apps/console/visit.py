@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
@@ -11,6 +12,7 @@ from logcluster.apps.console.addresses import address, with_query
 from logcluster.apps.console.fields import Fields, InvalidInput
 from logcluster.apps.console.records.decoding import Decodings
 from logcluster.model.abbreviation import abbreviated
+from logcluster.model.queue_names import QueueName
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -53,6 +55,7 @@ class Visit:
         self.form = Fields()
         self.caller: CallerFacts | None = None
         self.decodings = Decodings()
+        self.queue_names: Mapping[str, QueueName] = {}
         self._signer = logins.signer
         self._templates = templates
         self._sent_id = request.cookies.get(cookie_name(request, "session"), "")
@@ -88,6 +91,15 @@ class Visit:
                 status=403,
             )
         self.form = form
+
+    def queue_title(self, group: str) -> str:
+        """The name that clients use for the queue of a group or topic, if `queue_names` has it."""
+        return str(self.queue_names.get(group, group))
+
+    def place(self, topic: str, partition: int) -> str:
+        """`orders-3`, or the name of an AMQP or SQS queue, which has only one partition."""
+        name = self.queue_names.get(topic)
+        return f"{topic}-{partition}" if name is None or name.protocol == "native" else str(name)
 
     def url(self, *segments: object, **query: object) -> str:
         """The address of a page: `url("groups", name, "reset", to="end")`."""

@@ -14,7 +14,13 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.output import note
-from logcluster.model.errors import CoordinatorNotAvailable, GroupIdNotFound, LogClusterError, QueueNotFound
+from logcluster.model.errors import (
+    CoordinatorNotAvailable,
+    GroupIdNotFound,
+    InvalidRequest,
+    LogClusterError,
+    QueueNotFound,
+)
 from logcluster.overview.coordinators import offline_coordinators
 
 if TYPE_CHECKING:
@@ -70,16 +76,26 @@ async def note_standby(client: Client) -> None:
             note(f"note: {_ON_A_STANDBY}")
 
 
+async def note_namesakes(client: Client, group: str) -> None:
+    """Note the AMQP and SQS queues that have the name of a group whose settings were changed."""
+    async with _best_effort():
+        for name in await client.admin.queues.find(group):
+            if name.group != group:
+                note(f"note: this does not affect {name.kind} {name}, whose group is {name.group}")
+
+
 async def note_unknown_source(client: Client, group: str, topic: str | None) -> None:
     """Note a group or dead-letter topic that was not found, so that a typo does not look like "no dead letters"."""
-    from logcluster.client.admin.dead_letter_topics import is_cloud_queue
+    from logcluster.client.redrive.locations import locate, named_queue
 
     async with _best_effort():
         if topic is not None and topic not in await client.admin.list_topics():
             note(f"note: topic {topic!r} was not found; check the name with `logcluster dlq ls`")
-        elif await is_cloud_queue(client.admin, group):
-            name = quote(group)
-            note(f"note: {group!r} is an SQS queue; see its messages with `logcluster queue peek {name} {name}`")
+        elif await named_queue(client.admin, group):
+            try:
+                await locate(client.admin, group, topic)
+            except InvalidRequest as error:
+                note(f"note: {error.message}")
         elif not await _has_queue(client, group) and not await _is_consumer_group(client, group):
             note(f"note: no queue or consumer group {group!r} was found; check the name with `logcluster dlq ls`")
 

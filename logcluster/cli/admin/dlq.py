@@ -18,6 +18,8 @@ from logcluster.cli.admin.absence import (
     note_unknown_source,
 )
 from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.queue_names import QueueArgument, name_json, resolve, resolve_topic, titles
+from logcluster.cli.admin.queue_text import bytes_text
 from logcluster.cli.admin.topics import DryRunOption
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import open_client
@@ -29,16 +31,16 @@ from logcluster.cli.values import settings_map
 if TYPE_CHECKING:
     from logcluster.client.redrive.settlement import OnProgress
     from logcluster.client.redrive.values import DeadLetter, DeadLetterListing, DeadLetterReceipt
+    from logcluster.model.queue_names import QueueName
 
 letters = new_group("Inspect, redrive and purge dead letters.")
 
-LIST_COLUMNS = ["group", "topic", "undecided_count", "settled_count", "oldest"]
-SHOW_COLUMNS = ["from", "key", "reason", "failures", "time", "error"]
+LIST_COLUMNS = ["group", "topic", "undecided_count", "settled_count", "oldest", "protocol"]
+SHOW_COLUMNS = ["from", "key", "reason", "failures", "time", "error", "value"]
 TEXT_LENGTH_MAX = 60
 
-GroupArgument = Annotated[str, typer.Argument(metavar="GROUP", help="Name of the group.")]
 TopicOption = Annotated[
-    str | None, typer.Option("--topic", help="Dead-letter topic. [default: from the group's settings]")
+    str | None, typer.Option("--topic", help="Dead-letter topic or queue. [default: from the queue's settings]")
 ]
 WhereOption = Annotated[
     list[str] | None,
@@ -56,10 +58,11 @@ YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmat
 
 @command(letters, "ls", example="logcluster dlq ls\nlogcluster dlq ls -o json")
 async def ls(settings: Settings, allow_partial: AllowPartialOption = False) -> None:
-    """List the groups that have dead letters.
+    """List the queues and groups that have dead letters.
 
     UNDECIDED-COUNT is the number of dead letters that have been neither redriven nor purged. The command reads all dead
-    letters to count them. An SQS dead-letter queue is listed under its own name; `queue peek` shows its messages.
+    letters to count them. An SQS dead-letter queue is listed under its own name. An AMQP dead-letter queue is
+    left out while it has consumers.
     """
     async with open_client(settings) as client, explaining_offline(client, "queues", allow_partial=allow_partial):
         found = await client.dead_letters.groups(allow_partial=allow_partial)
@@ -74,7 +77,7 @@ async def ls(settings: Settings, allow_partial: AllowPartialOption = False) -> N
 )
 async def show(
     settings: Settings,
-    group: GroupArgument,
+    queue: QueueArgument,
     where: WhereOption = None,
     topic: TopicOption = None,
     limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="Maximum number of dead letters to show.")] = 100,
@@ -82,18 +85,20 @@ async def show(
         bool, typer.Option("--traceback", help="Print each traceback below the table. JSON always includes them.")
     ] = False,
 ) -> None:
-    """Show a group's undecided dead letters and their history."""
+    """Show undecided dead letters and their history."""
     found: list[DeadLetter] = []
     has_more = False
     async with open_client(settings) as client:
-        async for letter in client.dead_letters.read(group, where=settings_map(where or []), topic=topic):
+        name, topic = await resolve(client, queue, has_letters=True), await resolve_topic(client, topic)
+        async for letter in client.dead_letters.read(name.group, where=settings_map(where or []), topic=topic):
             if len(found) == limit:
                 has_more = True
                 break
             found.append(letter)
         if not found:
-            await note_unknown_source(client, group, topic)
-    rows = [letter_facts(letter) if settings.is_json else _row(letter) for letter in found]
+            await note_unknown_source(client, name.group, topic)
+        shown = await titles(client, {letter.history.topic for letter in found})
+    rows = [letter_facts(letter) if settings.is_json else _row(letter, shown) for letter in found]
     print_rows(settings, rows, with_properties(SHOW_COLUMNS, rows))
     if not settings.is_json:
         _print_tracebacks([letter for letter in found if letter.traceback], is_wanted=traceback)
@@ -109,7 +114,7 @@ async def show(
 )
 async def redrive(
     settings: Settings,
-    group: GroupArgument,
+    queue: QueueArgument,
     where: WhereOption = None,
     topic: TopicOption = None,
     only_group: Annotated[
@@ -127,7 +132,7 @@ async def redrive(
         typer.Option(
             "--to",
             metavar="TOPIC",
-            help="Write the copies to this existing topic, such as a retry topic, instead of the source topic.",
+            help="Write the copies to this existing topic or queue, such as a retry topic, instead of the source.",
         ),
     ] = None,
     yes: YesOption = False,
@@ -149,33 +154,40 @@ async def redrive(
 
     If the command is interrupted, run it again to continue. No copy is written twice; with --only-group, up to 500
     records may be delivered twice.
+
+    The dead letters of an AMQP or SQS queue return to that queue only, and leave their dead-letter queue. Name the
+    dead-letter queue to redrive those of all its sources. Repeat an interrupted command within five minutes, or up to
+    500 messages may arrive twice.
     """
     if only_group and to is not None:
         raise typer.BadParameter("--only-group and --to cannot be combined")
     chosen = settings_map(where or [])
     async with open_client(settings) as client:
+        name = await resolve(client, queue, has_letters=True)
+        group, topic, to = name.group, await resolve_topic(client, topic), await resolve_topic(client, to)
         send = partial(
             client.dead_letters.redrive, group, where=chosen, topic=topic, only_group=only_group, to=to, rate=rate
         )
         preview = None
         if dry_run or not only_group:
-            with _reporting_progress(f"counting dead letters of {group}", "counted") as on_progress:
+            with _reporting_progress(f"counting dead letters of {name}", "counted") as on_progress:
                 receipt = preview = await send(dry_run=True, on_progress=on_progress)
-            _name_other_groups(group, preview.other_groups)
+            _name_other_groups(name, preview.other_groups)
             _warn_of_compaction(preview)
         if not dry_run:
             if preview and preview.compacted_topics:
                 require_yes(settings, "Send the records anyway?", yes=yes)
             elif preview and preview.other_groups:
                 require_yes(settings, "Also send the records to these groups?", yes=yes)
-            with _reporting_progress(f"redriving dead letters of {group}", "redrove") as on_progress:
+            with _reporting_progress(f"redriving dead letters of {name}", "redrove") as on_progress:
                 receipt = await send(dry_run=False, on_progress=on_progress)
         if not receipt.count and not receipt.left:
             await note_unknown_source(client, group, topic)
         elif not receipt.count:
             await note_standby(client)
+        shown = await titles(client, [group, *receipt.topics])
     verb = "would redrive" if dry_run else "redrove"
-    _report(settings, receipt, verb, "to", **_side_effects(preview or receipt))
+    _report(settings, receipt, shown, verb, "to", **_side_effects(preview or receipt))
     _note_missing_permission(receipt, "read" if only_group else "write")
 
 
@@ -186,11 +198,11 @@ def _note_missing_permission(receipt: DeadLetterReceipt, operation: str) -> None
         note(f"next: have an administrator run `logcluster acl add USER --operation {operation} --topic TOPIC`")
 
 
-def _name_other_groups(group: str, other_groups: Mapping[str, tuple[str, ...]]) -> None:
+def _name_other_groups(name: QueueName, other_groups: Mapping[str, tuple[str, ...]]) -> None:
     for topic, groups in sorted(other_groups.items()):
         note(f"other groups read {topic} and will also receive the records: {', '.join(groups)}")
-    if other_groups:
-        note(f"to reach only {group}, use --only-group (queues) or --to TOPIC (consumer groups)")
+    if other_groups and name.protocol == "native":
+        note(f"to reach only {name}, use --only-group (queues) or --to TOPIC (consumer groups)")
 
 
 @command(
@@ -200,7 +212,7 @@ def _name_other_groups(group: str, other_groups: Mapping[str, tuple[str, ...]]) 
 )
 async def purge(
     settings: Settings,
-    group: GroupArgument,
+    queue: QueueArgument,
     where: WhereOption = None,
     topic: TopicOption = None,
     yes: YesOption = False,
@@ -212,19 +224,22 @@ async def purge(
     """
     chosen = settings_map(where or [])
     async with open_client(settings) as client:
+        name, topic = await resolve(client, queue, has_letters=True), await resolve_topic(client, topic)
+        group = name.group
         if not (yes or dry_run or settings.is_json) and sys.stdin.isatty():
             counted = await client.dead_letters.purge(group, where=chosen, topic=topic, dry_run=True)
             if counted.count and not confirm(
-                f"Purge {count_text(counted.count, 'dead letter')} of {group}?", profile=settings.profile
+                f"Purge {count_text(counted.count, 'dead letter')} of {name}?", profile=settings.profile
             ):
                 raise typer.Abort
-        with _reporting_progress(f"purging dead letters of {group}", "purged") as on_progress:
+        with _reporting_progress(f"purging dead letters of {name}", "purged") as on_progress:
             receipt = await client.dead_letters.purge(
                 group, where=chosen, topic=topic, dry_run=dry_run, on_progress=on_progress
             )
         if not receipt.count and not receipt.left:
             await note_unknown_source(client, group, topic)
-    _report(settings, receipt, "would purge" if dry_run else "purged", "from")
+        shown = await titles(client, [group, *receipt.topics])
+    _report(settings, receipt, shown, "would purge" if dry_run else "purged", "from")
 
 
 @contextmanager
@@ -261,9 +276,19 @@ def _side_effects(preview: DeadLetterReceipt) -> dict[str, object]:
     }
 
 
-def _report(settings: Settings, receipt: DeadLetterReceipt, verb: str, preposition: str, **more: object) -> None:
-    counts = ", ".join(f"{count} {preposition} {topic}" for topic, count in sorted(receipt.topics.items()))
-    text = f"{verb} {count_text(receipt.count, 'dead letter')} of {receipt.group}" + (f": {counts}" if counts else "")
+def _report(
+    settings: Settings,
+    receipt: DeadLetterReceipt,
+    shown: Mapping[str, str],
+    verb: str,
+    preposition: str,
+    **more: object,
+) -> None:
+    counts = ", ".join(
+        f"{count} {preposition} {shown[topic] or 'an unknown source'}"
+        for topic, count in sorted(receipt.topics.items())
+    )
+    text = f"{verb} {count_text(receipt.count, 'dead letter')} of {shown[receipt.group]}"
     facts = {
         "group": receipt.group,
         "topic": receipt.topic,
@@ -273,21 +298,28 @@ def _report(settings: Settings, receipt: DeadLetterReceipt, verb: str, prepositi
         "dry_run": receipt.is_dry_run,
         **more,
     }
-    done(settings, facts, text)
+    done(settings, facts, f"{text}: {counts}" if counts else text)
     for why, count in receipt.left.items():
         note(f"{count_text(count, 'dead letter')} skipped: {why}")
 
 
 def _listing(listing: DeadLetterListing, *, is_json: bool) -> dict[str, object]:
-    facts: dict[str, object] = {
-        "group": listing.group,
+    from logcluster.model.queue_names import native_name
+
+    facts = {
+        **name_json(listing.name or native_name(listing.group)),
         "topic": listing.topic,
         "undecided_count": listing.undecided_count,
         "settled_count": listing.settled_count,
     }
     if is_json:
         return {**facts, "oldest_ms": listing.oldest_ms}
-    return {**facts, "oldest": None if listing.oldest_ms is None else time_text(listing.oldest_ms)}
+    return {
+        **facts,
+        "group": listing.title,
+        "topic": str(listing.holder or listing.topic),
+        "oldest": None if listing.oldest_ms is None else time_text(listing.oldest_ms),
+    }
 
 
 def _text(data: bytes | None) -> str | None:
@@ -322,15 +354,17 @@ def _print_tracebacks(found: list[DeadLetter], *, is_wanted: bool) -> None:
         echo("", *hanging(f"{history.topic}-{history.partition}@{history.offset}:\n{letter.traceback}", "  "))
 
 
-def _row(letter: DeadLetter) -> dict[str, object]:
+def _row(letter: DeadLetter, shown: Mapping[str, str]) -> dict[str, object]:
     history = letter.history
     error = " ".join(history.error.split())
+    is_named = history.offset < 0 or shown[history.topic] != history.topic
     return {
-        "from": f"{history.topic}-{history.partition}@{history.offset}",
+        "from": (shown[history.topic] or None) if is_named else f"{history.topic}-{history.partition}@{history.offset}",
         "key": _text(letter.record.key),
-        "reason": history.reason,
-        "failures": history.failure_count,
+        "reason": history.reason or None,
+        "failures": None if history.offset < 0 else history.failure_count,
         "time": time_text(history.time_ms),
         "error": (error if len(error) <= TEXT_LENGTH_MAX else error[: TEXT_LENGTH_MAX - 1] + "…") or None,
+        "value": bytes_text(letter.record.value),
         "properties": properties_cell(letter.record),
     }

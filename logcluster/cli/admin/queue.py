@@ -8,22 +8,26 @@ from __future__ import annotations
 import functools
 import shlex
 import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from logcluster.cli.admin import queue_list
 from logcluster.cli.admin.absence import (
     AllowPartialOption,
     explaining_offline,
     naming_other_kind,
     note_hidden,
+    note_namesakes,
     note_standby,
 )
 from logcluster.cli.admin.group import YesOption, interval
-from logcluster.cli.admin.group_text import time_text
+from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.admin.group_watch import open_screen, print_json_line
+from logcluster.cli.admin.queue_names import QueueArgument, name_json, refuse_exclusive, resolve
 from logcluster.cli.admin.queue_text import (
-    LISTING_COLUMNS,
     PARTITION_COLUMNS,
     RECORD_COLUMNS,
     SESSION_COLUMNS,
@@ -54,6 +58,7 @@ from logcluster.runtime.clock import SystemClock
 if TYPE_CHECKING:
     from logcluster.client.admin.queue_descriptions import Decision, QueueFacts
     from logcluster.client.client import Client
+    from logcluster.model.queue_names import QueueName
 
 queues = new_group("Inspect and manage queues.")
 policies = new_group("Manage a group's retry, lock and dead-letter settings.")
@@ -72,25 +77,52 @@ OffsetsArgument = Annotated[
 ]
 
 
-@command(queues, "ls", example="logcluster queue ls\nlogcluster queue ls -o json")
-async def ls(settings: Settings, allow_partial: AllowPartialOption = False) -> None:
-    """List the queues by group and topic."""
-    async with client_within(settings) as client, explaining_offline(client, "queues", allow_partial=allow_partial):
-        found = await client.admin.queues.list(allow_partial=allow_partial)
-        if not found:
+@command(queues, "ls", example="logcluster queue ls\nlogcluster queue ls --no-counts -o json")
+async def ls(
+    settings: Settings,
+    allow_partial: AllowPartialOption = False,
+    no_counts: Annotated[
+        bool, typer.Option("--no-counts", help="List only the names. Counting is slow for thousands of queues.")
+    ] = False,
+) -> None:
+    """List the queues of all protocols, with their backlog.
+
+    A group has a row for each of its topics. The other commands take the name in QUEUE, or the one in GROUP, which
+    ACLs and metrics use. SQS receivers cannot be counted: they are `active` for a minute after a request. `logcluster
+    top` also shows rates. --timeout applies to each request.
+    """
+    async with open_client(settings) as client, explaining_offline(client, "queues", allow_partial=allow_partial):
+        directory = await client.admin.queues.directory(allow_partial=allow_partial)
+        if directory.amqp_error:
+            note(f"note: {directory.amqp_error}")
+        if not directory.names:
             await note_hidden(client, "queues")
             await note_standby(client)
-    rows: list[dict[str, object]] = [
-        {"group": queue.group, "topic": queue.topic, "partitions": list(queue.partitions)} for queue in found
-    ]
+        rows = queue_list.name_rows(directory) if no_counts else await queue_list.counted_rows(client, directory)
     if not settings.is_json:
-        rows = [row | {"partitions": len(queue.partitions)} for row, queue in zip(rows, found, strict=True)]
-    print_rows(settings, rows, LISTING_COLUMNS)
+        rows = [queue_list.table_row(row, directory) for row in rows]
+    print_rows(settings, rows, queue_list.NAME_COLUMNS if no_counts else queue_list.COLUMNS)
+
+
+@asynccontextmanager
+async def _opened(settings: Settings, queue: str, action: str = "") -> AsyncIterator[tuple[Client, QueueName]]:
+    """Connect, and find the queue. With an action, refuse an exclusive one."""
+    async with client_within(settings) as client, naming_other_kind(client, queue):
+        name = await resolve(client, queue)
+        if action:
+            refuse_exclusive(name, action)
+        yield client, name
+
+
+async def _find(settings: Settings, queue: str, action: str) -> QueueName:
+    """Find the queue before a prompt, which must not count against the time limit."""
+    async with _opened(settings, queue, action) as (_, name):
+        return name
 
 
 @command(queues, "describe", example="logcluster queue describe workers\nlogcluster queue describe workers -o json")
-async def describe(settings: Settings, group: GroupArgument) -> None:
-    """Show a group's queues, workers, limits and policy.
+async def describe(settings: Settings, queue: QueueArgument) -> None:
+    """Show a queue's backlog, consumers, limits and policy.
 
     DEPTH counts all unfinished records: available, in flight, delayed after a failure, and being moved to the
     dead-letter topic (ARCHIVING).
@@ -98,23 +130,30 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
     With `queue.end.action=block`, a partition stops at a record that has failed too often. BLOCKED-AT shows its offset.
     Resolve it with `queue retry`, `queue drop` or `queue dead-letter`.
     """
-    async with client_within(settings) as client, naming_other_kind(client, group):
-        facts = await client.admin.queues.describe(group)
-        policy = await client.admin.describe_group_config(group)
-        limits = await _limits(client, facts)
+    async with _opened(settings, queue) as (client, name):
+        facts = await client.admin.queues.describe(name)
+        policy = {} if name.is_exclusive else await client.admin.describe_group_config(name.group)
+        limits = {} if name.is_exclusive else await _limits(client, facts)
     now_ms = SystemClock().now_ms()
     if settings.is_json:
         print_json(describe_json(facts, policy, now_ms=now_ms) | {"limits": limits})
         return
-    echo(f"{group}   {total_line(facts, now_ms=now_ms)}", policy_line(policy), *limit_lines(limits), "")
+    echo(f"{name}   {total_line(facts, now_ms=now_ms)}")
+    if name.protocol != "native":
+        echo(
+            f"{name.kind}, " + ("exclusive and in memory" if name.is_exclusive else f"in topic and group {name.group}")
+        )
+    if name.is_exclusive:
+        return
+    echo(policy_line(policy), *limit_lines(limits), "")
     print_table(PARTITION_COLUMNS, [partition_row(item, now_ms=now_ms) for item in facts.partitions])
-    if facts.sessions:
+    if facts.sessions and name.protocol != "amqp":  # `amqp connections` lists the consumers behind the broker's session
         echo()
         print_table(SESSION_COLUMNS, [session_row(session) for session in facts.sessions])
     if facts.stalls:
         echo("", *stall_lines(facts.stalls))
-    for name, error in facts.failures.items():
-        note(f"the state of {name} is unknown: {error.message}")
+    for partition, error in facts.failures.items():
+        note(f"the state of {partition} is unknown: {error.message}")
 
 
 async def _limits(client: Client, facts: QueueFacts) -> dict[str, dict[str, str] | None]:
@@ -132,48 +171,51 @@ async def _limits(client: Client, facts: QueueFacts) -> dict[str, dict[str, str]
 @command(queues, "lag", example="logcluster queue lag workers\nlogcluster queue lag workers --watch --interval 5s")
 async def lag(
     settings: Settings,
-    group: GroupArgument,
+    queue: QueueArgument,
     watch: Annotated[bool, typer.Option("--watch", help="Refresh after every interval, until Ctrl-C.")] = False,
     interval_text: Annotated[
         str, typer.Option("--interval", metavar="DURATION", help="Time between refreshes with --watch.")
     ] = "2s",
 ) -> None:
-    """Summarize the backlog of a group's queues in one line."""
+    """Summarize the backlog of a queue in one line."""
     interval_ms = interval(interval_text, is_watch=watch)
     clock = SystemClock()
     if not watch:
-        async with client_within(settings) as client, naming_other_kind(client, group):
-            facts = await client.admin.queues.describe(group)
+        async with _opened(settings, queue) as (client, name):
+            facts = await client.admin.queues.describe(name)
         if settings.is_json:
             print_json(total_json(facts, now_ms=clock.now_ms()))
         else:
-            echo(f"{group}  {total_line(facts, now_ms=clock.now_ms())}")
+            echo(f"{name}  {total_line(facts, now_ms=clock.now_ms())}")
         return
     screen = open_screen(settings)
-    async with open_client(settings) as client, naming_other_kind(client, group):
+    async with open_client(settings) as client, naming_other_kind(client, queue):
+        name = await resolve(client, queue)
         while True:
-            facts = await client.admin.queues.describe(group)
+            facts = await client.admin.queues.describe(name)
             now_ms = clock.now_ms()
             if settings.is_json:
                 print_json_line({"time_ms": now_ms, **total_json(facts, now_ms=now_ms)})
             elif screen is not None:
                 screen.draw((facts, now_ms), functools.partial(_draw, facts, now_ms))
             else:
-                echo(f"{time_text(now_ms)[:19]}  {group}  {total_line(facts, now_ms=now_ms)}")
+                echo(f"{time_text(now_ms)[:19]}  {name}  {total_line(facts, now_ms=now_ms)}")
                 sys.stdout.flush()
             await clock.sleep_ms(interval_ms)
 
 
 def _draw(facts: QueueFacts, now_ms: int) -> None:
-    echo(f"{facts.group}   {total_line(facts, now_ms=now_ms)}", "")
+    echo(f"{facts.title}   {total_line(facts, now_ms=now_ms)}", "")
     print_table(PARTITION_COLUMNS, [partition_row(item, now_ms=now_ms) for item in facts.partitions])
 
 
-@command(queues, "peek", example="logcluster queue peek workers jobs\nlogcluster queue peek workers jobs -p 3 -n 50")
+@command(queues, "peek", example="logcluster queue peek orders\nlogcluster queue peek workers jobs -p 3 -n 50")
 async def peek(
     settings: Settings,
-    group: GroupArgument,
-    topic: TopicArgument,
+    queue: QueueArgument,
+    topic: Annotated[
+        str | None, typer.Argument(metavar="[TOPIC]", help="Name of the topic, if the group reads several.")
+    ] = None,
     partition: Annotated[int | None, typer.Option("-p", "--partition", min=0, help="Show only this partition.")] = None,
     limit: Annotated[int, typer.Option("-n", "--limit", min=1, help="Maximum number of records to show.")] = 10,
     from_offset: Annotated[int, typer.Option("--from-offset", min=0, help="Skip records before this offset.")] = 0,
@@ -183,17 +225,32 @@ async def peek(
     Shows each record's state, delivery count and last failure reason. A record that stops its partition has the state
     `blocked`.
     """
-    async with client_within(settings) as client, naming_other_kind(client, group):
-        found = await client.admin.queues.peek(group, topic, partition=partition, from_offset=from_offset, limit=limit)
+    async with _opened(settings, queue, "peek at") as (client, name):
+        topic = await _topic_of(client, name, topic)
+        peek_at = functools.partial(client.admin.queues.peek, partition=partition, from_offset=from_offset, limit=limit)
+        found = [] if await _is_unused(client, name) else await peek_at(name.group, topic)
     now_ms = SystemClock().now_ms()
     rows = [queued_json(item) if settings.is_json else queued_row(item, now_ms=now_ms) for item in found]
     print_rows(settings, rows, with_properties(RECORD_COLUMNS, rows))
 
 
+async def _topic_of(client: Client, name: QueueName, given: str | None) -> str:
+    """The topic that was given, which may be the queue's own name, or else the only one of the queue."""
+    if name.protocol != "native" and given in (None, name.name):
+        return name.group
+    if given is not None:
+        return given
+    facts = await client.admin.queues.describe(name)
+    topics = sorted({one.topic for one in facts.partitions} | {one.topic for one in facts.failures})
+    if len(topics) != 1:
+        raise typer.BadParameter(f"{name} reads several topics, so name one of them: {', '.join(topics)}")
+    return topics[0]
+
+
 @command(queues, "retry", example="logcluster queue retry workers jobs 0 1234")
 async def retry(
     settings: Settings,
-    group: GroupArgument,
+    group: QueueArgument,
     topic: TopicArgument,
     partition: PartitionArgument,
     offsets: OffsetsArgument,
@@ -208,7 +265,7 @@ async def retry(
 @command(queues, "drop", example="logcluster queue drop workers jobs 0 1234")
 async def drop(
     settings: Settings,
-    group: GroupArgument,
+    group: QueueArgument,
     topic: TopicArgument,
     partition: PartitionArgument,
     offsets: OffsetsArgument,
@@ -223,7 +280,7 @@ async def drop(
 @command(queues, "dead-letter", example="logcluster queue dead-letter workers jobs 0 1234")
 async def dead_letter(
     settings: Settings,
-    group: GroupArgument,
+    group: QueueArgument,
     topic: TopicArgument,
     partition: PartitionArgument,
     offsets: OffsetsArgument,
@@ -236,40 +293,53 @@ async def dead_letter(
 
 
 async def _decide(
-    settings: Settings, group: str, topic: str, partition: int, offsets: list[int], decision: Decision
+    settings: Settings, queue: str, topic: str, partition: int, offsets: list[int], decision: Decision
 ) -> None:
-    async with client_within(settings) as client, naming_other_kind(client, group):
+    async with _opened(settings, queue, "change") as (client, name):
+        group, topic = name.group, await _topic_of(client, name, topic)
         await client.admin.queues.decide(group, topic, partition, *offsets, decision=decision)
     said = {"retry": "will be delivered", "drop": "dropped", "dead-letter": "will be dead-lettered"}[decision]
     facts = {"group": group, "topic": topic, "partition": partition, "offsets": offsets, "decision": decision}
     done(settings, facts, f"{topic}-{partition}, {offsets_text(offsets)}: {said}")
 
 
-@command(queues, "purge", example="logcluster queue purge workers --topic jobs --yes")
+@command(queues, "purge", example="logcluster queue purge orders\nlogcluster queue purge workers --topic jobs --yes")
 async def purge(
     settings: Settings,
-    group: GroupArgument,
+    queue: QueueArgument,
     topics: Annotated[
         list[str] | None, typer.Option("--topic", help="Purge only the queue on this topic. Can be repeated.")
     ] = None,
     yes: YesOption = False,
 ) -> None:
-    """Discard the records that wait in a group's queues.
+    """Discard the records that wait in a queue.
 
-    Records that workers hold, or that are being dead-lettered, are not affected. Purged records remain in their topic
+    Records that consumers hold, or that are being dead-lettered, are not affected. Purged records remain in their topic
     for other groups. On a terminal, asks you to confirm by typing the name.
     """
-    _confirm(settings, group, f"This discards the waiting records of {group}", "not purged", yes=yes)
-    async with client_within(settings) as client, naming_other_kind(client, group):
-        count = await client.admin.queues.purge(group, *(topics or ()))
-    facts = {"group": group, "topics": topics or [], "purged": count}
-    done(settings, facts, f"purged {count:,} {'record' if count == 1 else 'records'} from the queues of {group}")
+    name = await _find(settings, queue, "purge")
+    _confirm(settings, queue, f"This discards the waiting records of {name.kind} {name}", "not purged", yes=yes)
+    async with client_within(settings) as client, naming_other_kind(client, queue):
+        count = 0 if await _is_unused(client, name) else await client.admin.queues.purge(name.group, *(topics or ()))
+    facts = {**name_json(name), "topics": topics or [], "purged": count}
+    done(settings, facts, f"purged {count_text(count, 'record')} from {_noun(name)}")
+
+
+def _noun(name: QueueName) -> str:
+    return f"the queues of {name}" if name.protocol == "native" else f"{name.kind} {name}"
+
+
+async def _is_unused(client: Client, name: QueueName) -> bool:
+    """An AMQP queue has no state until its first message arrives."""
+    if name.protocol != "amqp":
+        return False
+    return (await client.admin.queues.describe(name)).state == "idle"
 
 
 @command(queues, "reset", example="logcluster queue reset workers jobs 0 1234 --yes")
 async def reset(
     settings: Settings,
-    group: GroupArgument,
+    group: QueueArgument,
     topic: TopicArgument,
     partition: PartitionArgument,
     offset: Annotated[int, typer.Argument(min=0, max=2**63 - 1, help="First offset to deliver.")],
@@ -281,7 +351,8 @@ async def reset(
     terminal, asks you to confirm by typing the name.
     """
     _confirm(settings, group, f"This discards the progress of {group} in {topic}-{partition}", "not reset", yes=yes)
-    async with client_within(settings) as client, naming_other_kind(client, group):
+    async with _opened(settings, group, "reset") as (client, name):
+        group, topic = name.group, await _topic_of(client, name, topic)
         await client.admin.queues.reset(group, topic, partition, offset)
     facts = {"group": group, "topic": topic, "partition": partition, "offset": offset}
     done(settings, facts, f"the queue of {group} in {topic}-{partition} restarts at offset {offset}")
@@ -290,37 +361,46 @@ async def reset(
 def _confirm(settings: Settings, group: str, effect: str, refusal: str, *, yes: bool) -> None:
     if yes or settings.is_json or not sys.stdin.isatty():
         return
-    if ask(f"{effect}. Type the group name to confirm", profile=settings.profile) != group:
+    if ask(f"{effect}. Type the name to confirm", profile=settings.profile) != group:
         raise CommandFailed(f"{refusal}: the name does not match", exit_code=ExitCode.FAILED)
 
 
 @command(queues, "delete", example="logcluster queue delete workers --topic jobs --yes")
 async def delete(
     settings: Settings,
-    group: GroupArgument,
+    queue: QueueArgument,
     topics: Annotated[
         list[str] | None, typer.Option("--topic", help="Delete only the queue on this topic. Can be repeated.")
     ] = None,
     yes: YesOption = False,
 ) -> None:
-    """Delete the delivery state of a group's queues.
+    """Delete a queue.
 
-    The group must have no workers. The records and the policy are kept. The next worker starts at
-    `queue.auto.offset.reset`. On a terminal, asks you to confirm by typing the name.
+    An AMQP or SQS queue is deleted with its messages, and its consumers are cancelled.
+
+    Of a group, only the delivery state is deleted, and it must have no workers. The records and the policy are kept.
+    The next worker starts at `queue.auto.offset.reset`.
+
+    On a terminal, asks you to confirm by typing the name.
     """
-    _confirm(settings, group, f"This deletes the delivery state of {group}", "not deleted", yes=yes)
-    async with client_within(settings) as client, naming_other_kind(client, group):
-        await client.admin.queues.delete(group, *(topics or ()))
-    done(settings, {"group": group, "topics": topics or [], "deleted": True}, f"deleted the queues of {group}")
+    name = await _find(settings, queue, "delete")
+    is_group = name.protocol == "native"
+    if topics and not is_group:
+        raise typer.BadParameter(f"--topic does not apply to an {name.kind}")
+    what = f"the delivery state of {name}" if is_group else f"{name.kind} {name} with all its messages"
+    _confirm(settings, queue, f"This deletes {what}", "not deleted", yes=yes)
+    async with client_within(settings) as client, naming_other_kind(client, queue):
+        await client.admin.queues.remove(name, *(topics or ()))
+    done(settings, {**name_json(name), "topics": topics or [], "deleted": True}, f"deleted {_noun(name)}")
 
 
 @command(policies, "show", example="logcluster queue policy show workers\nlogcluster queue policy show workers -o json")
-async def show(settings: Settings, group: GroupArgument) -> None:
-    """Show a group's settings, including defaults."""
-    async with client_within(settings) as client:
-        entries = config_rows(await client.admin.describe_group_config(group))
+async def show(settings: Settings, queue: QueueArgument) -> None:
+    """Show a queue's settings, including defaults."""
+    async with _opened(settings, queue, "show the policy of") as (client, name):
+        entries = config_rows(await client.admin.describe_group_config(name.group))
     if settings.is_json:
-        print_json({"group": group, "config": entries})
+        print_json({"group": name.group, "config": entries})
     else:
         print_table(["key", "value", "is_default"], entries)
 
@@ -353,6 +433,7 @@ async def set_(
     changes = settings_map(config)
     async with client_within(settings) as client:
         await client.admin.alter_group_config(group, set=changes, validate_only=dry_run)
+        await note_namesakes(client, group)
     _changed(settings, group, [f"{key}={value}" for key, value in changes.items()], changes, [], dry_run)
 
 
@@ -369,6 +450,7 @@ async def unset(
     """Reset group settings to their defaults."""
     async with client_within(settings) as client:
         await client.admin.alter_group_config(group, unset=keys, validate_only=dry_run)
+        await note_namesakes(client, group)
     _changed(settings, group, [f"{key} reset to its default" for key in keys], {}, keys, dry_run)
 
 
@@ -381,23 +463,20 @@ def _changed(
 
 
 @command(queues, "pause", example="logcluster queue pause workers")
-async def pause(settings: Settings, group: GroupArgument) -> None:
-    """Stop delivering records to a group.
+async def pause(settings: Settings, queue: QueueArgument) -> None:
+    """Stop delivering the records of a queue.
 
-    Workers can finish the records that they have already received.
+    Consumers can finish the records that they have already received.
     """
-    async with client_within(settings) as client:
-        await client.admin.alter_group_config(group, set={PAUSED: True})
-    done(
-        settings,
-        {"group": group, "paused": True},
-        f"paused {group}   (resume it: logcluster queue resume {shlex.quote(group)})",
-    )
+    async with _opened(settings, queue, "pause") as (client, name):
+        await client.admin.alter_group_config(name.group, set={PAUSED: True})
+    text = f"paused {name}   (resume it: logcluster queue resume {shlex.quote(queue)})"
+    done(settings, {"group": name.group, "paused": True}, text)
 
 
 @command(queues, "resume", example="logcluster queue resume workers")
-async def resume(settings: Settings, group: GroupArgument) -> None:
-    """Resume delivering records to a group."""
-    async with client_within(settings) as client:
-        await client.admin.alter_group_config(group, unset=[PAUSED])
-    done(settings, {"group": group, "paused": False}, f"resumed {group}")
+async def resume(settings: Settings, queue: QueueArgument) -> None:
+    """Resume delivering the records of a queue."""
+    async with _opened(settings, queue, "resume") as (client, name):
+        await client.admin.alter_group_config(name.group, unset=[PAUSED])
+    done(settings, {"group": name.group, "paused": False}, f"resumed {name}")

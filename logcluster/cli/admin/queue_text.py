@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.queue_names import name_json
 from logcluster.cli.properties_column import properties_cell
 from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.model.printable import printable
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     )
     from logcluster.model.queues import QueueStall
 
-LISTING_COLUMNS: Final = ["group", "topic", "partitions"]
 PARTITION_COLUMNS: Final = [
     "topic", "partition", "leader", "start_offset", "end_offset", "depth", "in_flight", "delayed", "archiving",
     "oldest", "blocked_at",
@@ -53,7 +53,8 @@ def total_json(facts: QueueFacts, *, now_ms: int) -> dict[str, object]:
     """All queues of a group in a few numbers."""
     oldest_ms = age_ms(facts.oldest_timestamp_ms, now_ms)
     return {
-        "group": facts.group,
+        **({"group": facts.group} if facts.name is None else name_json(facts.name)),
+        "state": facts.state,
         "depth": facts.depth,
         "in_flight": facts.in_flight_count,
         "delayed": facts.delayed_count,
@@ -64,7 +65,8 @@ def total_json(facts: QueueFacts, *, now_ms: int) -> dict[str, object]:
         "unknown_partitions": len(facts.failures),
         "hidden_partitions": facts.hidden_partition_count,
         "offline_coordinators": facts.offline_coordinator_count,
-        "workers": len(facts.sessions),
+        "workers": facts.consumer_count,
+        "has_receivers": facts.has_receivers,
     }
 
 
@@ -79,8 +81,7 @@ def total_line(facts: QueueFacts, *, now_ms: int) -> str:
         parts.append(f"{facts.archiving_count:,} being dead-lettered")
     if facts.oldest_timestamp_ms is not None:
         parts.append(f"oldest {span_text(age_ms(facts.oldest_timestamp_ms, now_ms))} old")
-    if facts.sessions or not facts.is_cloud_queue:
-        parts.append(count_text(len(facts.sessions), "worker") if facts.sessions else "no workers")
+    parts += _consumers_text(facts)
     blocked = [f"{item.topic}-{item.partition} blocked at {item.blocked_offset}" for item in facts.blocked]
     parts += blocked[:_BLOCKED_SHOWN_MAX]
     if len(blocked) > _BLOCKED_SHOWN_MAX:
@@ -95,6 +96,13 @@ def total_line(facts: QueueFacts, *, now_ms: int) -> str:
         offline = count_text(facts.offline_coordinator_count, "partition")
         parts.append(f"may be incomplete: {offline} of {QUEUE_TOPIC} offline")
     return "; ".join(parts)
+
+
+def _consumers_text(facts: QueueFacts) -> list[str]:
+    noun = "worker" if facts.name is None or facts.name.protocol == "native" else "consumer"
+    if facts.consumer_count:
+        return [count_text(facts.consumer_count, noun)]
+    return ["receivers are active"] if facts.has_receivers else [] if facts.state == "unknown" else [f"no {noun}s"]
 
 
 def partition_json(item: QueuePartitionFacts) -> dict[str, object]:
@@ -221,8 +229,8 @@ def queued_row(item: QueuedRecord, *, now_ms: int) -> dict[str, object]:
         "failures": item.failure_count,
         "last_reason": plain(item.last_reason, _LETTERS_MAX) or "-",
         "age": span_text(age_ms(record.timestamp_ms, now_ms)),
-        "key": _bytes_text(record.key),
-        "value": _bytes_text(record.value),
+        "key": bytes_text(record.key),
+        "value": bytes_text(record.value),
         "properties": properties_cell(record),
     }
 
@@ -233,5 +241,6 @@ def offsets_text(offsets: Iterable[int]) -> str:
     return f"offset{'s' if len(numbers) > 1 else ''} {', '.join(numbers)}"
 
 
-def _bytes_text(data: bytes | None) -> str:
+def bytes_text(data: bytes | None) -> str:
+    """The start of a key or a value, on one line."""
     return "-" if data is None else plain(data.decode(errors="replace"), _LETTERS_MAX)

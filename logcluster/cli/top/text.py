@@ -34,7 +34,10 @@ TOPICS: Final = Layout("topic partitions records/s bytes size", "partitions size
 GROUPS: Final = Layout(
     "group state members lag lag_time in/s out/s trend catch_up", "catch_up in/s state out/s lag_time members"
 )
-QUEUES: Final = Layout("queue state workers depth in_flight delayed oldest", "delayed in_flight oldest workers")
+QUEUES: Final = Layout(
+    "queue protocol state workers depth in/s out/s in_flight delayed oldest",
+    "delayed in_flight protocol in/s out/s oldest workers",
+)
 DEAD_LETTERS: Final = Layout("group dead_letters oldest", "oldest")
 
 
@@ -185,9 +188,12 @@ def group_row(group: GroupRow) -> dict[str, object]:
 def queue_row(queue: QueueRow) -> Row:
     """The queues of one group as a row of the table."""
     return {
-        "queue": queue.group,
+        "queue": queue.title,
+        "protocol": queue.protocol,
         "state": "paused" if queue.is_paused and not queue.needs_operator else queue.state,
-        "workers": queue.workers,
+        "workers": "active" if queue.has_receivers and not queue.workers else queue.workers,
+        "in/s": queue.in_per_second,
+        "out/s": queue.out_per_second,
         "depth": "hidden" if queue.is_hidden else _bounded(queue.depth, is_partial=queue.is_partial),
         "in_flight": queue.in_flight,
         "delayed": queue.delayed,
@@ -198,7 +204,7 @@ def queue_row(queue: QueueRow) -> Row:
 def dead_letters_row(listing: DeadLetterListing, now_ms: int) -> Row:
     """The dead letters of one group as a row of the table."""
     age_ms = None if listing.oldest_ms is None else max(0, now_ms - listing.oldest_ms)
-    return {"group": listing.group, "dead_letters": listing.undecided_count, "oldest": span_text(age_ms)}
+    return {"group": listing.title, "dead_letters": listing.undecided_count, "oldest": span_text(age_ms)}
 
 
 def _group_json(group: GroupRow) -> dict[str, object]:

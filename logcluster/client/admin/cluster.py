@@ -71,7 +71,7 @@ class Admin:
         self._groups = GroupAdmin(context)
         self._transactions = TransactionAdmin(context)
         self._schedules = ScheduleAdmin(context)
-        self._queues = QueueAdmin(context)
+        self._queues = QueueAdmin(context, self.delete_topic)
         self._routing = RoutingAdmin(context)
         self._mqtt = MqttAdmin(context)
 

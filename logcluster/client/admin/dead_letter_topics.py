@@ -7,9 +7,8 @@ from typing import Final
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.admin.descriptions import is_compacted
 from logcluster.client.metadata_cache import TopicFacts
-from logcluster.client.redrive.values import DeadLetterListing
 from logcluster.model.cloud.queues import TOPIC_PREFIX
-from logcluster.model.errors import InvalidConfig, QueueNotFound, TopicAuthorizationFailed, UnknownTopicOrPartition
+from logcluster.model.errors import InvalidConfig, TopicAuthorizationFailed, UnknownTopicOrPartition
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.model.routing.entries import RESOURCE_PREFIXES
 
@@ -53,19 +52,3 @@ async def _is_named_queue(admin: Admin, topic: str) -> bool:
     except TopicAuthorizationFailed:
         return True
     return setting is not None and setting.value == topic
-
-
-async def cloud_queue_listings(admin: Admin, name: str) -> list[DeadLetterListing]:
-    """Count the messages of an SQS dead-letter queue. The list is empty if it has none."""
-    try:
-        facts = await admin.queues.describe(name)
-    except QueueNotFound:
-        return []
-    if facts.failures:
-        raise next(iter(facts.failures.values()))
-    if not facts.depth:
-        return []
-    oldest_ms = facts.oldest_timestamp_ms
-    return [
-        DeadLetterListing(group=name, topic=name, undecided_count=facts.depth, settled_count=0, oldest_ms=oldest_ms)
-    ]

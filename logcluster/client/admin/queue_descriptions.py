@@ -10,10 +10,13 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
+from logcluster.model.queue_names import QueueName
 from logcluster.model.queues import QueueStall
+from logcluster.model.routing.entries import QueueCounts
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 from logcluster.wire.queue_stalls import stall_from_message
 
+QueueState = Literal["blocked", "stalled", "unknown", "no-workers", "working", "idle"]
 Decision = Literal["retry", "dead-letter", "drop"]
 """An operator's decision about a record: deliver it immediately, dead-letter it, or mark it as finished."""
 DECISIONS: Final[Mapping[Decision, pb.QueueDecision.ValueType]] = {
@@ -63,6 +66,13 @@ class QueuePartitionFacts:
     """The broker id of the leader."""
     stall: QueueStall | None = None
     """Why the queue makes no progress in this partition, or `None` if it is not stalled."""
+    has_receivers: bool | None = None
+    """Whether a receiver without a session, such as an SQS client, has asked for records in the last minute.
+
+    `None` if the leader is older than version 0.14.
+    """
+    consumer_count: int | None = None
+    """The consumers of an AMQP queue, including its other workers. `None` if no AMQP client is attached."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,6 +109,40 @@ class QueueFacts:
     """The number of partitions omitted because the caller is not authorized to describe their topics."""
     offline_coordinator_count: int = 0
     """The number of offline partitions of `__queue_state`. If positive, the group may have further topics."""
+    name: QueueName | None = None
+    """The queue's name, if `describe` was called with it."""
+
+    @property
+    def title(self) -> str:
+        """The name that the queue's clients use, or else the group's."""
+        return str(self.name or self.group)
+
+    @property
+    def consumer_count(self) -> int:
+        """The number of workers and AMQP consumers. Receivers without a session cannot be counted."""
+        counts = [one.consumer_count for one in self.partitions if one.consumer_count is not None]
+        return max(counts, default=len(self.sessions))
+
+    @property
+    def has_receivers(self) -> bool:
+        """Whether a receiver without a session holds records, or has asked for some in the last minute."""
+        is_held = bool(self.in_flight_count) and not self.consumer_count
+        return is_held or any(partition.has_receivers for partition in self.partitions)
+
+    @property
+    def state(self) -> QueueState:
+        """`blocked`, `stalled`, `unknown`, `no-workers` (although records wait), `working` or `idle`."""
+        if self.blocked:
+            return "blocked"
+        if any(stall.reason != "blocked" for stall in self.stalls):
+            return "stalled"
+        if self.failures or not self.partitions:
+            return "unknown"
+        if not self.depth:
+            return "idle"
+        if self.lacks_workers:
+            return "no-workers"
+        return "working" if self.consumer_count or self.has_receivers else "unknown"
 
     @property
     def is_cloud_queue(self) -> bool:
@@ -109,8 +153,10 @@ class QueueFacts:
 
     @property
     def lacks_workers(self) -> bool:
-        """Whether there are unfinished records, but no workers. Never true for an SQS or MNS queue."""
-        return bool(self.depth) and not self.sessions and not self.is_cloud_queue
+        """Whether there are unfinished records, but no workers, consumers or receivers."""
+        if self.is_cloud_queue and self.partitions[0].has_receivers is None:
+            return False
+        return bool(self.depth) and not (self.consumer_count or self.has_receivers)
 
     @property
     def depth(self) -> int:
@@ -188,6 +234,26 @@ def partition_facts(item: pb.QueuePartitionDescription) -> QueuePartitionFacts:
         oldest_timestamp_ms=item.oldest_timestamp_ms or None,
         leader_id=item.leader_id,
         stall=stall_from_message(item.stall) if item.HasField("stall") else None,
+        has_receivers=item.has_receivers if item.HasField("has_receivers") else None,
+        consumer_count=item.consumer_count if item.HasField("consumer_count") else None,
+    )
+
+
+def exclusive_facts(counts: QueueCounts) -> QueuePartitionFacts:
+    """Describe an exclusive AMQP queue as a partition without a topic, offsets or a leader."""
+    return QueuePartitionFacts(
+        topic="",
+        partition=0,
+        start_offset=0,
+        end_offset=0,
+        depth=counts.ready_count + counts.unacknowledged_count,
+        in_flight_count=counts.unacknowledged_count,
+        delayed_count=0,
+        archiving_count=0,
+        blocked_offset=None,
+        oldest_timestamp_ms=None,
+        leader_id=-1,
+        consumer_count=counts.consumer_count,
     )
 
 

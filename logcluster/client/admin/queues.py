@@ -6,9 +6,12 @@ exist. Listing and describing therefore query every broker. See docs/protocol/qu
 
 from __future__ import annotations
 
+import asyncio
 import builtins
 import shlex
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 from logcluster.client.admin.calls import AdminCalls
@@ -20,16 +23,22 @@ from logcluster.client.admin.queue_descriptions import (
     QueueFacts,
     QueueListing,
     QueuePartitionFacts,
+    exclusive_facts,
     join_sessions,
     partition_facts,
     queued_record,
 )
+from logcluster.client.admin.queue_directory import QueueDirectory, directory_of, own_listing
+from logcluster.client.admin.routing import DefinitionListing, RoutingAdmin
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
 from logcluster.client.retry import Doubt, retry
+from logcluster.core.catalog.cloud_rules import is_valid_name
 from logcluster.core.coordinators.coverage import offline_partitions
+from logcluster.model.cloud.queues import TOPIC_PREFIX
+from logcluster.model.denials import DENIAL_TYPES
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     InvalidRecordState,
@@ -40,9 +49,12 @@ from logcluster.model.errors import (
     RequestTimedOut,
     TopicAuthorizationFailed,
     UnknownTopicOrPartition,
+    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicPartition
+from logcluster.model.queue_names import QueueName, amqp_name, cloud_name
 from logcluster.model.queues import QueueStall
+from logcluster.model.routing.entries import NamedQueue
 from logcluster.record.dead_letters import content_checksum
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.coverage import coverage_of
@@ -67,8 +79,10 @@ class _Listed(NamedTuple):
 class QueueAdmin:
     """The admin calls for queues. Available as `Admin.queues`."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, delete_topic: Callable[[str], Awaitable[object]]) -> None:
+        self._delete_topic = delete_topic
         self._context = context
+        self._routing = RoutingAdmin(context)
 
     async def list(self, *, allow_partial: bool = False) -> builtins.list[QueueListing]:
         """Return all queues, sorted by group and topic.
@@ -81,6 +95,49 @@ class QueueAdmin:
             LogClusterError: A broker did not respond within the client's request timeout.
         """
         return (await self._list(pb.ListQueuesRequest(), allow_partial=allow_partial)).queues
+
+    async def directory(self, *, allow_partial: bool = False) -> QueueDirectory:
+        """Return the queues of all protocols, with the names that their clients use.
+
+        Args:
+            allow_partial: Omit what an offline coordinator knows, instead of failing.
+
+        Raises:
+            LogClusterError: As `list`.
+        """
+        listings = await self.list(allow_partial=allow_partial)
+        try:
+            async with asyncio.timeout(_PATIENCE_MS / 1000 if allow_partial else None):
+                amqp = await self._amqp_definitions()
+        except (LogClusterError, TimeoutError) as error:
+            if not allow_partial:
+                raise
+            why = error.message if isinstance(error, LogClusterError) else "the catalog did not respond"
+            return directory_of(listings, DefinitionListing(), f"the AMQP queues could not be listed: {why}")
+        if any(queue.options.dead_letter_exchange for queue in amqp.queues):
+            amqp = await self._routing.definitions()
+        return directory_of(listings, amqp)
+
+    async def find(self, name: str) -> builtins.list[QueueName]:
+        """Return the AMQP and SQS queues that have a name or a group, among those that the caller may describe.
+
+        Args:
+            name: The name that the queue's clients use, such as `orders`, or its group, such as `sqs.orders`.
+        """
+        found = [amqp_name(one) for one in (await self._amqp_definitions()).queues if name in (one.name, one.topic)]
+        for group in (name, TOPIC_PREFIX + name):
+            if group.startswith(TOPIC_PREFIX) and is_valid_name(group.removeprefix(TOPIC_PREFIX)):
+                with suppress(QueueNotFound, UnknownTopicOrPartition, *DENIAL_TYPES.values()):
+                    if await find_topic(AdminCalls(self._context), group):
+                        await self._of(group, [group], allow_partial=True)
+                        found.append(cloud_name(group))
+        return found
+
+    async def _amqp_definitions(self) -> DefinitionListing:
+        try:
+            return await self._routing.definitions(with_bindings=False)
+        except UnsupportedVersion:
+            return DefinitionListing()
 
     async def _list(self, request: pb.ListQueuesRequest, *, allow_partial: bool) -> _Listed:
         answers = await ask_every_coordinator(
@@ -118,14 +175,15 @@ class QueueAdmin:
         responses = await ask_every_broker(self._context, lambda stubs: stubs.queues.ListQueues, request)
         return sorted(stall_from_message(item) for _, response in responses for item in response.stalls)
 
-    async def describe(self, group: str, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
+    async def describe(self, group: str | QueueName, *, listings: Collection[QueueListing] = ()) -> QueueFacts:
         """Return the backlog of each partition and the workers of a group. Unreachable partitions are in `failures`.
 
         So are partitions whose coordinator is offline. If that applies to all partitions of a topic, the topic is
         omitted; this is possible only if `offline_coordinator_count` is positive.
 
         Args:
-            group: The group name.
+            group: The group name, or a name from `directory` or `find`. Only the latter can describe an AMQP queue that
+                is exclusive or has never been used.
             listings: A recent result of `list`. If it includes the group, the queues are not listed again, which is
                 most of the brokers' work. `hidden_partition_count` and `offline_coordinator_count` are then 0.
 
@@ -135,6 +193,14 @@ class QueueAdmin:
             TopicAuthorizationFailed: The caller is not authorized to describe any topic of the group.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
+        if isinstance(group, QueueName):
+            if group.is_exclusive:
+                return await self._describe_exclusive(group)
+            if group.protocol != "native":
+                if await find_topic(AdminCalls(self._context), group.group) is None:
+                    raise QueueNotFound(f"{group.kind} {group.name!r} does not exist", hint="", group=group.group)
+                listings = [own_listing(group)]
+            return replace(await self.describe(group.group, listings=listings), name=group)
         listed = [queue for queue in listings if queue.group == group]
         queues, hidden_count, offline_count = (
             _Listed(listed) if listed else await self._of(group, (), allow_partial=True)
@@ -159,6 +225,12 @@ class QueueAdmin:
             hidden_partition_count=hidden_count,
             offline_coordinator_count=offline_count,
         )
+
+    async def _describe_exclusive(self, name: QueueName) -> QueueFacts:
+        (counts,) = await self._routing.count([NamedQueue(virtual_host=name.virtual_host or "", name=name.name)])
+        if isinstance(counts, LogClusterError):
+            raise counts
+        return QueueFacts(group=name.group, partitions=(exclusive_facts(counts),), sessions=(), name=name)
 
     async def _describe(
         self, group: str, wanted: Collection[TopicPartition], answers: dict[int, pb.DescribeQueueResponse]
@@ -223,15 +295,31 @@ class QueueAdmin:
             partitions = [partition]
         found: builtins.list[QueuedRecord] = []
         for number in partitions:
-            offset, end_offset = from_offset, from_offset + 1
-            while offset < end_offset and len(found) < limit:
-                request = pb.PeekQueueRequest(
-                    group=group, topic=topic, partition=number, from_offset=offset, max_records=limit - len(found)
-                )
-                answer = await self._ask_leader(topic, number, lambda queues: queues.PeekQueue, request)
-                found += [queued_record(topic, number, item) for item in answer.records]
-                offset, end_offset = answer.next_offset, answer.next_offset + bool(answer.records)
+            offset = from_offset
+            while len(found) < limit and (
+                page := await self.peek_once(group, topic, number, offset, limit - len(found))
+            ):
+                found += page
+                offset = page[-1].record.offset + 1
         return found
+
+    async def peek_once(
+        self, group: str, topic: str, partition: int, from_offset: int, limit: int
+    ) -> builtins.list[QueuedRecord]:
+        """As `peek`, but return only as many records as fit in one response. The list is empty at the queue's end.
+
+        Args:
+            group: The group name.
+            topic: The topic name.
+            partition: The partition to read.
+            from_offset: The first offset to consider.
+            limit: The maximum number of records.
+        """
+        request = pb.PeekQueueRequest(
+            group=group, topic=topic, partition=partition, from_offset=from_offset, max_records=limit
+        )
+        answer = await self._ask_leader(topic, partition, lambda queues: queues.PeekQueue, request)
+        return [queued_record(topic, partition, item) for item in answer.records]
 
     async def decide(self, group: str, topic: str, partition: int, *offsets: int, decision: Decision) -> None:
         """Retry, dead-letter or drop unfinished records that no worker holds. This unblocks a blocked partition.
@@ -402,6 +490,23 @@ class QueueAdmin:
             raise RequestTimedOut(
                 f"the progress of some partitions may have been deleted: {error.message}", hint="delete it again"
             ) from error
+
+    async def remove(self, name: QueueName, *topics: str) -> None:
+        """Delete an AMQP or SQS queue with its messages. For the queues of a group, this is `delete`.
+
+        Args:
+            name: A name from `directory` or `find`.
+            *topics: As for `delete`. Only a group has several.
+
+        Cancellation:
+            The queue may or may not have been deleted.
+        """
+        if name.protocol == "amqp":
+            await self._routing.delete_queue(name.name, virtual_host=name.virtual_host or "")
+        elif name.protocol == "sqs":
+            await self._delete_topic(name.group)
+        else:
+            await self.delete(name.group, *topics)
 
     async def _whole(self, group: str, topics: Collection[str]) -> _Listed:
         """As `_of`, but offline coordinators do not matter if every partition of the named topics is found."""

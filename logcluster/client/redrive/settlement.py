@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.records import RecordsLost
+from logcluster.client.redrive import held
+from logcluster.client.redrive.letter_queues import LetterQueue
 from logcluster.client.redrive.targets import RedriveTargets
 from logcluster.client.redrive.values import (
     DeadLetter,
@@ -28,6 +30,7 @@ from logcluster.record.dead_letters import (
     settled_value,
 )
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.fan_out import fan_out
 
 if TYPE_CHECKING:
     from logcluster.client.producer import Producer
@@ -36,6 +39,7 @@ BATCH_RECORDS_MAX: Final = 500
 ATTEMPTS_MAX: Final = 10
 """Of a transaction that is aborted for reasons that pass."""
 PAUSE_MS: Final = 500
+IN_FLIGHT: Final = "a consumer of the dead-letter queue holds the message"
 
 Settled = Literal["redriven", "purged"]
 OnProgress = Callable[[DeadLetterReceipt], object]
@@ -61,7 +65,6 @@ class DeadLetterJob:
         self.how: Settled = how
         self.only_group = only_group
         self.to = to
-        self.writes_copies = how == "redriven" and not only_group
         self._can_mark = False
         self.targets: RedriveTargets | None = None
         self.rate = rate
@@ -70,6 +73,10 @@ class DeadLetterJob:
         self.selection = DeadLetterSelection()
         self._on_progress = on_progress
         self._should_stop: Callable[[], bool] | None = None
+
+    @property
+    def writes_copies(self) -> bool:
+        return self.how == "redriven" and not self.only_group
 
     def limit(self, selection: DeadLetterSelection | None, should_stop: Callable[[], bool] | None) -> None:
         self.selection = selection or self.selection
@@ -83,11 +90,12 @@ class DeadLetterJob:
             self.receipt = replace(self.receipt, is_stopped=True)
         return self.receipt.is_stopped
 
-    async def admits(self, letter: DeadLetter) -> bool:
+    async def admits(self, letter: DeadLetter, obstacle: str | None = None) -> bool:
         """Whether the letter is selected and can be settled; if it cannot, the reason is counted."""
         if self.selection.matches is not None and not self.selection.matches(letter):
             return False
-        obstacle = None if self.targets is None else await self.targets.obstacle(letter.history)
+        if obstacle is None and self.targets is not None:
+            obstacle = await self.targets.obstacle(letter.history)
         if obstacle is not None:
             self.leave(obstacle)
         return obstacle is None
@@ -103,9 +111,63 @@ class DeadLetterJob:
         if self._on_progress is not None:
             self._on_progress(self.receipt)
 
-    async def settle(self, producer: Producer, batch: Sequence[DeadLetter]) -> None:
-        """Settle letters, and pause for as long as the rate requires."""
+    async def settle(self, producer: Producer, batch: Sequence[DeadLetter], holder: LetterQueue | None) -> None:
+        """Settle letters, and pause for as long as the rate requires.
+
+        Args:
+            producer: transactional, unless the letters are in a queue.
+        """
         began_ms = self._clock.monotonic_ms()
+        if holder is not None:
+            await self._settle_in_queue(producer, batch, holder)
+        else:
+            await self._settle_in_topic(producer, batch)
+        if self.rate is not None:
+            passed_ms = self._clock.monotonic_ms() - began_ms
+            await self._clock.sleep_ms(max(0, int(1000 * len(batch) / self.rate) - passed_ms))
+
+    async def _settle_in_queue(self, producer: Producer, batch: Sequence[DeadLetter], holder: LetterQueue) -> None:
+        """A letter is removed only after it has arrived, so an interruption loses none."""
+        failure = None
+        if self.how == "redriven":
+            batch, failure = await (self._requeue(batch) if self.only_group else self._copy(producer, batch, holder))
+        if batch:
+            taken = await holder.remove(batch)
+            if self.how == "purged":
+                batch = [letter for letter in batch if letter not in taken]
+                for _ in taken:
+                    self.leave(IN_FLIGHT)
+            self.count(batch)
+        if failure is not None:
+            raise failure
+
+    async def _copy(
+        self, producer: Producer, batch: Sequence[DeadLetter], holder: LetterQueue
+    ) -> tuple[Sequence[DeadLetter], LogClusterError | None]:
+        """Write copies that their destination stores once. Returns as `_requeue`."""
+
+        async def send(letter: DeadLetter) -> LogClusterError | None:
+            record, history = letter.record, letter.history
+            topic, partition = (history.topic, history.partition) if self.to is None else (self.to, None)
+            key, value, headers = held.copy_of(record, topic)
+            message_id = held.copy_id(holder.topic_id, record, topic)
+            try:
+                await producer.send(topic, value, key, headers, partition, message_id=message_id)
+            except LogClusterError as error:
+                return error
+            return None
+
+        copied, failure = [], None
+        for letter, error in zip(batch, await fan_out(send, batch, limit=len(batch)), strict=True):
+            if error is None:
+                copied.append(letter)
+            elif isinstance(error, RequestError):
+                self.leave(f"topic {self.to or letter.history.topic} rejected the record: {error.message}")
+            else:
+                failure = failure or error
+        return copied, failure
+
+    async def _settle_in_topic(self, producer: Producer, batch: Sequence[DeadLetter]) -> None:
         if self.how == "redriven" and not self._can_mark:
             await _try_marking(producer, batch[0])
             self._can_mark = True
@@ -117,9 +179,6 @@ class DeadLetterJob:
             await self._commit(producer, batch)
         if failure is not None:
             raise failure
-        if self.rate is not None:
-            passed_ms = self._clock.monotonic_ms() - began_ms
-            await self._clock.sleep_ms(max(0, int(1000 * len(batch) / self.rate) - passed_ms))
 
     async def _requeue(self, batch: Sequence[DeadLetter]) -> tuple[Sequence[DeadLetter], LogClusterError | None]:
         """Put the originals back into the group's queue, up to the first error.

@@ -6,7 +6,7 @@ rights. So a letter only returns to a topic that its group reads, or that the op
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
 from logcluster.client.admin.cluster import Admin
@@ -45,9 +45,19 @@ class RedriveTargets:
     Args:
         named_topic: a topic that the operator has named, and which therefore needs no proof.
         only_group: the group's queue is to deliver the original record again.
+        sources: if the group is a dead-letter queue, the queues that use it. Its letters return only to those.
     """
 
-    def __init__(self, admin: Admin, group: str, *, named_topic: str | None, only_group: bool) -> None:
+    def __init__(
+        self,
+        admin: Admin,
+        group: str,
+        *,
+        named_topic: str | None,
+        only_group: bool,
+        sources: Collection[str] | None = None,
+    ) -> None:
+        self._sources = sources
         self._admin = admin
         self._group = group
         self._named_topic = named_topic
@@ -60,11 +70,16 @@ class RedriveTargets:
     async def obstacle(self, history: LetterHistory) -> str | None:
         """Why the letter cannot be sent back; None if it can."""
         topic, group = history.topic, self._group
+        if not topic:
+            return "the message does not say which queue it came from; name a destination with `--to`"
         partition_count = await self._partition_count(topic)
         if partition_count is None:
             return f"{DENIED} {topic!r}"
         if history.partition >= partition_count:
             return f"{topic}-{history.partition} does not exist"
+        if self._sources is not None and topic != self._named_topic:
+            hint = f"to send them anyway, add `--where topic={topic}`"
+            return None if topic in self._sources else f"{topic!r} does not use this dead-letter queue; {hint}"
         if not self._only_group:
             if topic == self._named_topic or await self._reads(topic):
                 return None

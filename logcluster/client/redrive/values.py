@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from logcluster.client.records import ConsumerRecord
 from logcluster.core.message.properties import MessageProperties
 from logcluster.model.cloud.queues import TOPIC_PREFIX
+from logcluster.model.queue_names import QueueName
 from logcluster.record.dead_letters import LetterHistory, read_traceback
 
 
@@ -16,7 +17,7 @@ class DeadLetter:
     """A record that a group could not process."""
 
     record: ConsumerRecord
-    """The record in the dead-letter topic, with the original key, value and headers."""
+    """The record in the dead-letter topic or queue, with the original key, value and headers."""
     history: LetterHistory
     """The origin of the record and the reason for its failure."""
     redrive_count: int
@@ -47,6 +48,15 @@ class DeadLetterListing:
     """The number of dead letters that have been redriven or purged."""
     oldest_ms: int | None
     """When the oldest undecided dead letter was written, in milliseconds since 1970, or `None` if there is none."""
+    name: QueueName | None = None
+    """The name of the group, if it is an AMQP or SQS queue."""
+    holder: QueueName | None = None
+    """The name of the topic, if it is an AMQP or SQS queue."""
+
+    @property
+    def title(self) -> str:
+        """The name that the queue's clients use, or else the group's."""
+        return str(self.name or self.group)
 
     @property
     def is_cloud_queue(self) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, NamedTuple
 
 from logcluster.core.amqp import properties as fields
 from logcluster.core.amqp.messages import BCC_HEADER, copy_keys, record_headers, to_delivery
@@ -14,6 +14,7 @@ from logcluster.core.amqp.tables import MalformedData, decode_value, encode_valu
 from logcluster.model.errors import PreconditionFailed
 from logcluster.model.routing.entries import FieldValue, NamedQueue, Table
 from logcluster.model.routing.messages import DeadLetterReason, Message
+from logcluster.record.dead_letters import REDRIVE_COUNT_HEADER
 
 PATH_HEADER: Final = "amqp.dead-letter-path"
 """A record header with the hashes of the queues that have ended the message since it was last published or rejected.
@@ -23,6 +24,10 @@ Cycles are detected by it and not by `x-death`, which clients copy when they pub
 DEATHS_MAX: Final = 64
 """The number of entries that `x-death` keeps, so that the content header still fits in a frame."""
 _HASH_BYTES: Final = 8
+_HISTORY_HEADERS: Final = frozenset(
+    [b"x-death", b"x-delivery-count"]
+    + [b"x-%b-death-%b" % (which, name) for which in (b"first", b"last") for name in (b"queue", b"reason", b"exchange")]
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +88,51 @@ def dead_letter(message: Message, queue: NamedQueue, reason: DeadLetterReason, n
     if path:
         record.append((PATH_HEADER, b"".join(sorted(path))))
     return DeadLetter(Message(routing_keys[0].encode(), body, record), routing_keys, properties, path)
+
+
+class Death(NamedTuple):
+    """Where and why a message failed, and how it had been published."""
+
+    queue: str
+    reason: str
+    exchange: str
+    routing_key: str
+    redrive_count: int
+
+
+def death_of(message: Message) -> Death | None:
+    """Return the failure that made a message a dead letter. Any publisher may have written its `x-death`.
+
+    That is the latest entry that is not an expiry, because a failed message may have waited in a delay queue since.
+    """
+    headers = fields.headers_of(split_properties(to_delivery(message, "").properties))
+    entries = headers.get("x-death")
+    count = headers.get(REDRIVE_COUNT_HEADER)
+    deaths = []
+    for entry in entries if isinstance(entries, list) else ():
+        match entry:
+            case {
+                "queue": str(queue),
+                "reason": str(reason),
+                "exchange": str(exchange),
+                "routing-keys": [str(key), *_],
+            }:
+                deaths.append(
+                    Death(queue, reason, exchange, key, count if type(count) is int and 0 < count < 2**62 else 0)
+                )
+    return min(deaths, key=lambda death: death.reason == "expired", default=None)
+
+
+def revived(message: Message) -> Message | None:
+    """Return a dead letter with its former exchange and key, and without its history. None if it has no history."""
+    if (death := death_of(message)) is None:
+        return None
+    properties = split_properties(to_delivery(message, "").properties)
+    headers = {name: value for name, value in fields.raw_headers_of(properties).items() if name not in _HISTORY_HEADERS}
+    headers[REDRIVE_COUNT_HEADER.encode()] = encode_value(death.redrive_count + 1)
+    properties = fields.with_raw_headers(properties, headers)
+    record = record_headers(death.exchange, join_properties(properties), properties)
+    return Message(death.routing_key.encode(), message.value, record)
 
 
 def keys_in(encoded: bytes | None) -> list[str]:

@@ -105,9 +105,13 @@ def _refusal(task: MoveTask, name: str) -> str:
 
 
 def _message_id(source_id: TopicId, letter: Letter, *, is_fifo: bool) -> bytes:
-    """The same for every attempt, and unlike the IDs of SQS clients. A receiver sees the part after the last space."""
-    shown = (dict(letter.headers).get(MESSAGE_ID_HEADER) or b"").rpartition(b" ")[2] if is_fifo else b""
-    return b"move %b %d %b" % (source_id.hex().encode(), letter.offset, shown[:_DEDUPLICATION_ID_SIZE_BYTES_MAX])
+    """The same for every attempt, and unlike the IDs of SQS clients."""
+    return b"move %b %d %b" % (source_id.hex().encode(), letter.offset, shown_id(letter.headers) if is_fifo else b"")
+
+
+def shown_id(headers: Headers) -> bytes:
+    """Return the de-duplication ID that a receiver sees, which is the part of the message ID after the last space."""
+    return (dict(headers).get(MESSAGE_ID_HEADER) or b"").rpartition(b" ")[2][:_DEDUPLICATION_ID_SIZE_BYTES_MAX]
 
 
 def _size_of(message: Message) -> int:

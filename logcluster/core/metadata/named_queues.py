@@ -113,8 +113,7 @@ def refuse_named_queue(
     if is_cloud_queue(image, name):
         raise error(
             f"cannot {action}: {name} belongs to an SQS or MNS queue",
-            hint=hint
-            or "use SetQueueAttributes, `logcluster queue purge`, or `logcluster topic delete` to delete the queue",
+            hint=hint or "use SetQueueAttributes, `logcluster queue purge` or `logcluster queue delete`",
         )
     if is_named_queue(image, name):
         raise error(

@@ -27,7 +27,7 @@ async def test_from_empty_pages_to_a_queue_and_its_consumer(cluster, page):
         await within.get_by_role("link", name=name, exact=True).first.click()
 
     await page.goto("/")
-    for name in ("Exchanges", "AMQP queues", "Connections"):
+    for name in ("Exchanges", "Connections"):
         await follow(name, page.get_by_role("navigation", name="Main"))
         await expect(main).to_contain_text("listeners.amqp_port")
         await check_page(page)
@@ -57,19 +57,15 @@ async def test_from_empty_pages_to_a_queue_and_its_consumer(cluster, page):
         await check_page(page)
         await follow("a/../b")
         await expect(main).to_contain_text("The memory of broker")
-        await follow("AMQP queues")
-        await expect(main.get_by_role("row", name="jobs").get_by_role("cell")).to_have_text(
-            ["/", "amqp.jobs", "2", "1", "1"]
-        )
+        await check_page(page)
+        await page.goto("/amqp-queues")
+        await expect(main.get_by_role("row", name="jobs")).to_contain_text("Working")
         await check_page(page)
         await follow("jobs")
+        await expect(main.get_by_role("heading", level=1)).to_have_text("jobs")
         await expect(main).to_contain_text("eu.#")
         await check_page(page)
-        for name in ("Deliveries", "Messages"):
-            await follow(name)
-            await expect(main.get_by_role("heading", level=1)).to_have_text("amqp.jobs")
-            await page.go_back()
-        await follow("1")
+        await follow("See the connections")
         await expect(main).to_contain_text(MARKUP)
         await check_page(page)
     assert (await page.goto("/amqp-queues/%2F/nothing")).status == 404

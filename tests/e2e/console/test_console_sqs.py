@@ -20,7 +20,7 @@ def cluster():
         yield running
 
 
-async def test_an_sqs_queue_leads_to_its_dead_letter_queue(cluster, page, monkeypatch):
+async def test_the_dead_letters_of_an_sqs_queue_are_sent_back(cluster, page, monkeypatch):
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     keys = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
     sqs = boto3.client("sqs", endpoint_url=cluster.sqs_urls[0], region_name="us-east-1", **keys)
@@ -37,20 +37,21 @@ async def test_an_sqs_queue_leads_to_its_dead_letter_queue(cluster, page, monkey
     main = page.get_by_role("main")
     await page.goto("/queues/sqs.jobs")
     await expect(main).to_contain_text("Its receivers keep no session")
-    await expect(main).not_to_contain_text("No worker")
+    await expect(main).not_to_contain_text("No consumers")
     await check_page(page)
-    await page.goto("/queues/sqs.jobs/dead-letters")
-    await expect(main).to_contain_text("The dead letters are in another queue")
-    await expect(main).not_to_contain_text("Discard")
-    await check_page(page)
-    await main.get_by_role("link", name="sqs.dead").click()
-    await expect(main).to_contain_text("poison")
-
+    for action in ("purge", "delete"):
+        await page.goto(f"/queues/sqs.jobs/{action}")
+        await check_page(page)
     await page.goto("/queues")
-    await expect(main.get_by_role("row").filter(has_text="sqs.jobs")).to_contain_text("in sqs.dead")
+    await expect(main.get_by_role("row").filter(has_text="jobs")).to_contain_text("in dead")
     await check_page(page)
     await page.goto("/dead-letters")
     await expect(main).to_contain_text("SQS dead-letter queue")
     await check_page(page)
     await main.get_by_role("link", name="Review").click()
     await expect(main).to_contain_text("poison")
+    await check_page(page)
+    await main.get_by_role("link", name="Send all back").click()
+    await check_page(page)
+    await main.get_by_role("button", name="Send back").click()
+    await expect(main).to_contain_text("1 dead letter sent back")

@@ -7,7 +7,6 @@ import pytest
 from support.sim.cloud_queues import CloudCluster
 
 from logcluster.client.admin.calls import TOPIC_SPREAD_MS
-from logcluster.client.admin.dead_letter_topics import cloud_queue_listings
 from logcluster.client.admin.queue_descriptions import QueueFacts
 from logcluster.model import errors
 from logcluster.model.cloud.queues import Redrive
@@ -35,9 +34,7 @@ def test_a_dead_letter_queue_is_listed_once_until_its_messages_are_deleted():
             (listing,) = await client.dead_letters.groups()
             assert (listing.group, listing.topic, listing.undecided_count) == ("sqs.dead", "sqs.dead", 3)
             (check,) = backlog_checks.dead_letters([listing], listing.oldest_ms)
-            assert "sqs.dead (3" in check.found
-            assert "queue peek" in check.next_step
-            assert "dlq show" not in check.next_step
+            assert ": dead (3" in check.found
             await cluster.drain("dead")
             assert await client.dead_letters.groups() == []
 
@@ -77,14 +74,18 @@ def test_a_dead_letter_queue_that_cannot_be_counted_is_not_reported_as_empty():
                 return SimpleNamespace(is_allowed=(resource_type, name) != (ResourceType.GROUP, "sqs.dead"))
 
             client.admin.check_acl = deny_the_group
-            counts = await DeadLetterCounter(client, cluster.world.driver.clock).count({}, ["sqs.a"], sees_all=False)
+            counter, directory = (
+                DeadLetterCounter(client, cluster.world.driver.clock),
+                await client.admin.queues.directory(),
+            )
+            counts = await counter.count({}, ["sqs.a"], sees_all=False, directory=directory)
             assert (counts.listings, counts.hidden_groups) == ((), {"sqs.a"})
 
             failures = {("sqs.dead", 0): errors.LeaderNotAvailable("no leader")}
             facts = QueueFacts(group="sqs.dead", partitions=(), sessions=(), failures=failures)
             client.admin.queues.describe = AsyncMock(return_value=facts)
             with pytest.raises(errors.LeaderNotAvailable):
-                await cloud_queue_listings(client.admin, "sqs.dead")
+                await client.dead_letters.groups(topics=["sqs.dead"])
 
     CloudCluster(brokers=1).run(scenario)
 
@@ -98,19 +99,6 @@ def test_counting_does_not_wait_for_the_dead_letter_topics_that_were_never_creat
             started_ms = clock.monotonic_ms()
             assert await client.dead_letters.groups() == []
             assert clock.monotonic_ms() - started_ms < TOPIC_SPREAD_MS
-
-    CloudCluster(brokers=1).run(scenario)
-
-
-def test_redrive_and_purge_refuse_the_name_that_is_listed():
-    async def scenario(cluster):
-        await share_a_dead_letter_queue(cluster)
-        async with cluster.world.connect(cluster.world.driver) as client:
-            for decide in (client.dead_letters.redrive, client.dead_letters.purge):
-                with pytest.raises(errors.InvalidRequest, match="is an SQS queue") as caught:
-                    await decide("sqs.dead")
-                assert "StartMessageMoveTask" in caught.value.hint
-            assert (await client.dead_letters.purge("ordinary")).count == 0
 
     CloudCluster(brokers=1).run(scenario)
 

@@ -128,17 +128,14 @@ def test_operators_cannot_break_a_cloud_queue_or_reach_it_through_amqp():
                 lambda: admin.alter_group_config(name, {"queue.order.by.key": False}),
                 lambda: admin.create_partitions(name, 2),
                 lambda: admin.queues.delete(name),
-                lambda: client.dead_letters.redrive(name),
-                lambda: client.dead_letters.purge(name),
-                lambda: client.dead_letters.purge("other", topic="sqs.dead.fifo"),
-                lambda: anext(client.dead_letters.read(name)),
             ):
                 with pytest.raises(errors.LogClusterError, match="SQS"):
                     await refused()
+            assert (await client.dead_letters.purge("other", topic="sqs.dead.fifo")).count == 0
             await cluster.create("unused")
             assert "sqs.unused" in [queue.group for queue in await admin.queues.list()]
             facts = await admin.queues.describe("sqs.dead.fifo")
-            assert (facts.depth, facts.lacks_workers) == (1, False)
+            assert (facts.depth, facts.lacks_workers) == (1, True)
             await admin.alter_group_config(name, {"queue.paused": True})
             assert not (await admin.routing.definitions()).queues
             await admin.routing.delete_queue("dead.fifo", virtual_host="")

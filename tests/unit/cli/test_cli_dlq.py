@@ -85,6 +85,7 @@ class FakeClient(SimpleNamespace):
 def letters(monkeypatch: pytest.MonkeyPatch) -> FakeLetters:
     fake = FakeLetters()
     admin = SimpleNamespace(who_am_i=AsyncMock(return_value=SimpleNamespace(rights_apply=False)))
+    admin.queues = SimpleNamespace(find=AsyncMock(return_value=[]))
     monkeypatch.setattr(dlq, "open_client", lambda settings: FakeClient(dead_letters=fake, admin=admin))
     return fake
 
@@ -95,10 +96,13 @@ def run(*words: str) -> Result:
 
 def test_groups_are_listed(letters: FakeLetters) -> None:
     rows = [line.split() for line in run("ls").output.splitlines()]
-    assert rows[0] == ["GROUP", "TOPIC", "UNDECIDED-COUNT", "SETTLED-COUNT", "OLDEST"]
-    assert rows[1] == ["idle", "dlq.idle", "0", "9", "-"]
+    assert rows[0] == ["GROUP", "TOPIC", "UNDECIDED-COUNT", "SETTLED-COUNT", "OLDEST", "PROTOCOL"]
+    assert rows[1] == ["idle", "dlq.idle", "0", "9", "-", "native"]
     assert json.loads(run("ls", "-o", "json").stdout)[1] == {
         "group": "workers",
+        "name": "workers",
+        "protocol": "native",
+        "vhost": None,
         "topic": "dlq.workers",
         "undecided_count": 3,
         "settled_count": 1,
@@ -212,14 +216,3 @@ def test_a_redrive_that_lacks_a_permission_names_it(letters: FakeLetters) -> Non
     assert result.exit_code == 0 and "redrove 5 dead letters" in result.stdout
     assert "acl add USER --operation read --topic TOPIC" in " ".join(result.stderr.split())
     assert "--operation write" in run("redrive", "workers", "--dry-run").stderr
-
-
-def test_showing_an_sqs_dead_letter_queue_names_the_command_for_its_messages(monkeypatch):
-    async def nothing(_group, **_options):
-        for one in ():
-            yield one
-
-    admin = SimpleNamespace(describe_config=AsyncMock(return_value={"queue.group": SimpleNamespace(value="sqs.dead")}))
-    client = FakeClient(dead_letters=SimpleNamespace(read=nothing), admin=admin)
-    monkeypatch.setattr(dlq, "open_client", lambda settings: client)
-    assert "logcluster queue peek sqs.dead sqs.dead" in run("show", "sqs.dead").stderr

@@ -24,6 +24,8 @@ from logcluster.cli.doctor.network import reason_of
 from logcluster.client.admin.descriptions import QuorumFacts, VoterFacts
 from logcluster.client.admin.node_settings import ClusterSettings
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueueListing, QueuePartitionFacts, QueueSessionFacts
+from logcluster.client.admin.queue_directory import directory_of
+from logcluster.client.admin.routing import DefinitionListing
 from logcluster.client.admin.transactions import TransactionFacts
 from logcluster.client.dead_letters import DeadLetterListing
 from logcluster.client.metadata_cache import Answer, BrokerFacts, PartitionFacts, TopicFacts
@@ -106,7 +108,7 @@ class Work:
             check_acl=self._check_acl,
             acls=self._acls,
             transactions=SimpleNamespace(prepared=self._prepared),
-            queues=SimpleNamespace(list=self._list, describe=self._describe),
+            queues=SimpleNamespace(directory=self._directory, describe=self._describe),
         )
         self.dead_letters = SimpleNamespace(groups=self._letters)
 
@@ -137,15 +139,16 @@ class Work:
     async def _prepared(self, *, allow_partial: bool) -> list[PreparedFacts]:
         return self.undecided
 
-    async def _list(self, *, allow_partial: bool) -> list[QueueListing]:
-        return [
+    async def _directory(self, *, allow_partial):
+        listings = [
             QueueListing(group=group, topic=topic, partitions=(0,))
             for group in self.queues
             for topic in ("jobs", "mail")
         ]
+        return directory_of(listings, DefinitionListing())
 
-    async def _describe(self, group: str) -> QueueFacts:
-        return self.queues[group]
+    async def _describe(self, name) -> QueueFacts:
+        return self.queues[name.group]
 
     async def _letters(self, *, allow_partial: bool) -> list[DeadLetterListing]:
         assert allow_partial

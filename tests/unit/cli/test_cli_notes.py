@@ -8,8 +8,9 @@ import pytest
 from typer.testing import CliRunner
 
 from logcluster.cli import connection
-from logcluster.cli.admin import dlq
+from logcluster.cli.admin import dlq, queue
 from logcluster.cli.app import app
+from logcluster.client.admin.queue_directory import QueueDirectory
 from logcluster.client.dead_letters import DeadLetterReceipt
 from logcluster.devcluster import cluster as dev_cluster
 from logcluster.model.errors import BrokerNotAvailable, GroupIdNotFound, InvalidRequest, QueueNotFound
@@ -25,13 +26,14 @@ def client(monkeypatch):
         principal="bob", roles=(), address="::1", rights_apply=True, is_super=False
     )
     admin.list_topics.return_value = {}
-    for listing in (admin.groups.list, admin.queues.list, admin.transactions.list, letters.groups):
+    for listing in (admin.groups.list, admin.queues.list, admin.queues.find, admin.transactions.list, letters.groups):
         listing.return_value = []
+    admin.queues.directory.return_value = QueueDirectory()
     letters.read = MagicMock()
     letters.redrive.return_value = letters.purge.return_value = DeadLetterReceipt(
         group="g", topic="dlq.g", count=0, topics={}, left={}, is_dry_run=False, other_groups={}
     )
-    for module in (connection, dlq):
+    for module in (connection, dlq, queue):
         monkeypatch.setattr(module, "open_client", lambda settings: fake)
     return fake
 

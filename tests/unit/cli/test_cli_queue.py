@@ -22,6 +22,8 @@ from logcluster.client.admin.queue_descriptions import (
     QueuePartitionFacts,
     QueueSessionFacts,
 )
+from logcluster.client.admin.queue_directory import directory_of
+from logcluster.client.admin.routing import DefinitionListing
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidConfig, InvalidRecordState, LeaderNotAvailable, QueueNotFound
 from logcluster.model.ids import TopicPartition
@@ -79,8 +81,14 @@ class FakeQueues:
     async def list(self, *, allow_partial: bool = False) -> Any:
         return [QueueListing(group="workers", topic="jobs", partitions=(0, 1))]
 
-    async def describe(self, group: str) -> QueueFacts:
-        self._note("describe", group)
+    async def directory(self, *, allow_partial: bool = False) -> Any:
+        return directory_of(await self.list(), DefinitionListing())
+
+    async def find(self, name: str) -> Any:
+        return []
+
+    async def describe(self, name: Any, **_options: Any) -> QueueFacts:
+        self._note("describe", name.group)
         return FACTS
 
     async def peek(self, group: str, topic: str, **options: Any) -> Any:
@@ -94,8 +102,8 @@ class FakeQueues:
         self._note("purge", *names)
         return 1_200
 
-    async def delete(self, *names: str) -> None:
-        self._note("delete", *names)
+    async def remove(self, name: Any, *topics: str) -> None:
+        self._note("delete", name.group, *topics)
 
 
 class FakeAdmin:
@@ -191,11 +199,16 @@ def test_queues_are_paused_and_resumed(admin: FakeAdmin) -> None:
 
 
 def test_queues_are_listed(admin: FakeAdmin) -> None:
-    assert [line.split() for line in run("ls").stdout.splitlines()] == [
-        ["GROUP", "TOPIC", "PARTITIONS"],
-        ["workers", "jobs", "2"],
+    assert [line.split() for line in run("ls", "--no-counts").stdout.splitlines()] == [
+        ["QUEUE", "PROTOCOL", "GROUP", "TOPIC"],
+        ["workers", "native", "workers", "jobs"],
     ]
-    assert json.loads(run("ls", "-o", "json").stdout) == [{"group": "workers", "topic": "jobs", "partitions": [0, 1]}]
+    admin.who_am_i = AsyncMock(side_effect=LeaderNotAvailable("no answer"))
+    listed = run("ls", "-o", "json")
+    (row,) = json.loads(listed.stdout)
+    assert row.items() >= {"group": "workers", "topic": "jobs", "partitions": [0, 1]}.items()
+    assert (row["state"], row["depth"], row["dead_letters"]) == ("unknown", None, None)
+    assert "1 queue could not be counted" in listed.stderr and "dead letters could not be counted" in listed.stderr
 
 
 def test_a_description_names_what_is_blocked_and_what_is_not_known(admin: FakeAdmin) -> None:
@@ -273,6 +286,9 @@ def test_a_purge_reports_its_count(admin: FakeAdmin) -> None:
     assert run("purge", "workers", "--topic", "jobs").stdout == "purged 1,200 records from the queues of workers\n"
     assert json.loads(run("purge", "workers", "-o", "json").stdout) == {
         "group": "workers",
+        "name": "workers",
+        "protocol": "native",
+        "vhost": None,
         "topics": [],
         "purged": 1200,
     }

@@ -44,7 +44,7 @@ class Seen:
         now = snapshot(5_000, **fields)
         self.view = view = compare_snapshots(snapshot(0, **fields), now)
         self.observation = Observation(time_ms=now.time_ms, snapshot=now, view=view, checks=view.checks)
-        self.monitor = self.admin = self.client = self
+        self.monitor = self.admin = self.client = self.visit = self
         self.history, self.query = History(), Fields()
 
     async def latest(self):
@@ -73,7 +73,7 @@ class Seen:
             url=lambda *segments, **_query: "/" + "/".join(map(str, segments)), here=lambda **_query: "", theme="",
             query=self.query, section="", csrf_token="", options=SimpleNamespace(is_read_only=False),
             caller=SimpleNamespace(rights_apply=not self.view.sees_all, is_super=False, principal="mon"),
-            request=SimpleNamespace(method="GET"),
+            request=SimpleNamespace(method="GET"), queue_title=str,
         )  # fmt: skip
         self.html = TEMPLATES.render(visit, name, {"notice": "", **values})
         return " ".join(re.sub(r"<[^>]+>", " ", self.html).split())

@@ -42,7 +42,18 @@ LOST = {TopicPartition("jobs", 9): LeaderNotAvailable("no leader")}
         (queue(partition(), sessions=(), failures=LOST), False, ["Partly unknown"]),
         (queue(partition(), failures=LOST, offline_coordinator_count=1), False, ["Partly unknown", "Incomplete"]),
         (queue(partition(delayed_count=5)), False, ["Retrying"]),
-        (QueueFacts(group="sqs.q", partitions=(partition(topic="sqs.q", delayed_count=5),), sessions=()), False, []),
+        (
+            QueueFacts(
+                group="sqs.q", partitions=(partition(topic="sqs.q", delayed_count=5, has_receivers=True),), sessions=()
+            ),
+            False,
+            [],
+        ),
+        (
+            QueueFacts(group="sqs.q", partitions=(partition(topic="sqs.q", has_receivers=False),), sessions=()),
+            False,
+            ["No workers"],
+        ),
         (QueueFacts(group="sqs.q", partitions=(partition(),), sessions=()), False, ["No workers"]),
         (queue(partition(blocked_offset=0, stall="blocked")), False, ["Blocked"]),
         (queue(*(partition(number, blocked_offset=3) for number in range(1000))), False, ["Blocked"] * 4),
@@ -53,6 +64,15 @@ def test_each_reason_is_named_once(facts, paused, labels):
     findings = diagnose(facts, paused=paused)
     assert [finding.label for finding in findings] == labels
     assert status(facts, findings)[0] == (labels[0] if labels else "Working" if facts.depth else "Caught up")
+
+
+def test_an_sqs_queue_whose_leader_is_too_old_to_report_receivers_is_not_called_working():
+    facts = QueueFacts(group="sqs.q", partitions=(partition(topic="sqs.q"),), sessions=())
+    assert status(facts, diagnose(facts, paused=False)) == ("Unknown", "")
+
+
+def test_a_queue_with_a_silent_partition_is_not_called_working():
+    assert queue(partition(), failures=LOST).state == "unknown"
 
 
 def test_blocked_and_failing_partitions_are_peeked_first():

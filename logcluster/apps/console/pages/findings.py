@@ -29,6 +29,7 @@ _TITLES: Final = {
     "transactions-undecided": "Prepared transactions await a decision",
     "queues-blocked": "A failed record blocks a queue",
     "queues-stalled": "A queue is stalled",
+    "queues-unknown": "The state of a queue is unknown",
     "queues-log-pinned": "An unfinished record keeps a queue's log on disk",
     "queues-without-workers": "Jobs are waiting for workers",
     "dead-letters": "Dead letters await a decision",
@@ -123,7 +124,7 @@ def _finding(check: Check, view: View) -> Finding:
 
 def _dead_letters_text(view: View) -> str:
     listings = view.dead_letters or ()
-    groups = list(dict.fromkeys(listing.group for listing in listings))
+    groups = list(dict.fromkeys(listing.title for listing in listings))
     oldest_ms = min((listing.oldest_ms for listing in listings if listing.oldest_ms is not None), default=None)
     age = "" if oldest_ms is None else f", the oldest {span(view.time_ms - oldest_ms)} ago"
     return f"{count(sum(listing.undecided_count for listing in listings), 'record')} failed in {names(groups)}{age}"
@@ -146,9 +147,8 @@ def _link(check: Check, view: View) -> Link | None:
     if name.startswith("transactions"):
         return Link("View transactions", ("transactions",))
     if name == "dead-letters":
-        groups = {listing.group for listing in view.dead_letters or ()}
-        has_one_page = len(groups) == 1 and not any(listing.is_cloud_queue for listing in view.dead_letters or ())
-        return Link("Review dead letters", ("queues", *groups, name) if has_one_page else (name,))
+        groups = [listing.group for listing in view.dead_letters or ()]
+        return Link("Review dead letters", ("queues", *groups, name) if len(groups) == 1 else (name,))
     if name.startswith("queues-"):
         affected = (
             [check.subject]
@@ -156,9 +156,11 @@ def _link(check: Check, view: View) -> Link | None:
             else [
                 queue.group
                 for queue in view.queues
-                if {"queues-blocked": queue.blocked_partitions, "queues-stalled": queue.stalled_partitions}.get(
-                    name, queue.depth and not queue.workers
-                )
+                if {
+                    "queues-blocked": queue.blocked_partitions,
+                    "queues-stalled": queue.stalled_partitions,
+                    "queues-unknown": queue.state == "unknown",
+                }.get(name, queue.depth and not queue.workers and not queue.has_receivers)
             ]
         )
         return Link("View queue", ("queues", *affected)) if len(affected) == 1 else Link("View queues", ("queues",))

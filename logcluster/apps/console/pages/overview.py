@@ -47,7 +47,7 @@ def backlogs(view: View) -> list[Backlog]:
 @routes.get("/")
 async def overview(ctx: Context) -> Response:
     observation = await ctx.monitor.latest()
-    view = observation.view
+    view, ctx.visit.queue_names = observation.view, observation.snapshot.queue_directory.names
     topics = [topic for topic in view.topics if not topic.internal]
     is_first_run = not topics and observation.snapshot.rights.sees_all
     standby = [] if observation.error else await standby_checks(ctx, view)

@@ -38,13 +38,13 @@ class ErrorRow:
 async def all_groups(ctx: Context) -> Response:
     """List the groups that have dead letters, and the user's jobs."""
     observation = await ctx.monitor.latest()
-    counts = counts_of(observation)
+    counts, ctx.visit.queue_names = counts_of(observation), observation.snapshot.queue_directory.names
     page = listing(
         counts.listings,
         ctx.query,
-        text=lambda row: f"{row.group} {row.topic}",
+        text=lambda row: f"{row.title} {row.group} {row.topic}",
         columns={
-            "group": lambda row: row.group,
+            "group": lambda row: row.title,
             "count": lambda row: row.undecided_count,
             "oldest": lambda row: row.oldest_ms,
         },
@@ -70,10 +70,10 @@ async def of_group(ctx: Context, group: str) -> Response:
     source = await ctx.attempt(find_source(ctx, group))
     values: dict[str, Any] = {"group": group, "source": source, "key": key, "kind": await kind_of(ctx, group)}
     scan = None if source.value is None else source.value.scan
-    if scan is None:
+    if source.value is None or scan is None:
         return ctx.render("dead_letters/group.html", status=source.status, scan=None, **values)
-    may_redrive = not await missing_rights(ctx, scan.topic, to_purge=False)
-    may_purge = may_redrive and not await missing_rights(ctx, scan.topic, to_purge=True)
+    may_redrive = not await missing_rights(ctx, source.value, to_purge=False)
+    may_purge = may_redrive and not await missing_rights(ctx, source.value, to_purge=True)
     index = scan.index
     error = index.errors.get(key)
     count = index.count if not key else 0 if error is None else error.count
@@ -121,7 +121,7 @@ async def kind_of(ctx: Context, group: str) -> str:
     observation = (await ctx.attempt(ctx.monitor.latest())).value
     if observation is None:
         return ""
-    if any(queue.group == group for queue in observation.snapshot.queues):
+    if group in observation.snapshot.queue_directory.names:
         return "queue"
     return "group" if any(other.group == group for other in observation.snapshot.groups) else ""
 
@@ -135,17 +135,20 @@ async def one_letter(ctx: Context, group: str, partition: int, offset: int) -> R
     index = source.scan.index
     redrives = index.redrives(letter.history)
     own = next((one for one in redrives if (one.partition, one.offset) == (partition, offset)), None)
-    may_redrive = not await missing_rights(ctx, source.topic, to_purge=False)
+    may_redrive = not await missing_rights(ctx, source, to_purge=False)
     await ctx.decode([letter.record], is_list=False)
     return ctx.render(
         "dead_letters/letter.html",
         group=group,
         letter=letter,
-        original=letter.record._replace(headers=redriven_headers(letter.record.headers)[:-1]),
+        is_in_queue=source.holder is not None,
+        original=letter.record
+        if source.holder
+        else letter.record._replace(headers=redriven_headers(letter.record.headers)[:-1]),
         is_undecided=index.is_undecided(partition, offset) if source.scan.is_ready else None,
         is_discarded=index.is_discarded(partition, offset),
         redriven_ms=own and own.time_ms,
         earlier=[one for one in redrives if one is not own and one.time_ms <= letter.record.timestamp_ms],
         may_redrive=may_redrive,
-        may_purge=may_redrive and not await missing_rights(ctx, source.topic, to_purge=True),
+        may_purge=may_redrive and not await missing_rights(ctx, source, to_purge=True),
     )

@@ -137,7 +137,11 @@ class LetterIndex:
             for offsets in settled_offsets(record.headers, record.value) or ():
                 yield from self.remove(record.partition, offsets, redriven_ms, is_discard=is_discard)
                 yield
-        elif history.group == self.group:
+        self.take(record, history if history is not None and history.group == self.group else None)
+
+    def take(self, record: ConsumerRecord, history: LetterHistory | None) -> None:
+        """Take the next record of a partition, which is a dead letter of the group if it has a history."""
+        if history is not None:
             if record.partition in self.skipped or self.count >= self._letters_max:
                 self.skipped.setdefault(record.partition, record.offset)
             else:

@@ -40,6 +40,8 @@ class Choice:
     error: ErrorGroup | None = None
     listed_keys: frozenset[str] = frozenset()
     """The keys of all error groups, which define the group of the other errors."""
+    is_in_queue: bool = False
+    """Whether they are messages of an AMQP or SQS queue."""
     original_offset: int | None = None
     """Set if the choice is a single dead letter."""
 
@@ -67,6 +69,7 @@ def choose_many(scan: Scan, error: ErrorGroup | None) -> Choice:
         origins=index.origins(error),
         error=error,
         listed_keys=frozenset(index.errors),
+        is_in_queue=scan.holder is not None,
     )
 
 
@@ -80,6 +83,7 @@ def choose_one(scan: Scan, letter: DeadLetter) -> Choice:
         offsets={record.partition: range(record.offset, record.offset + 1)},
         origins={TopicPartition(history.topic, history.partition): 1},
         original_offset=history.offset,
+        is_in_queue=scan.holder is not None,
     )
 
 
@@ -113,20 +117,21 @@ def plain_reason(reason: str) -> str:
 
 
 async def outlook_of_return(
-    client: Client, choice: Choice, *, only_group: bool, missing_right: Callable[[str], Awaitable[str | None]]
+    targets: RedriveTargets, choice: Choice, *, missing_right: Callable[[str], Awaitable[str | None]]
 ) -> Outlook:
     """Check which dead letters can go back to where they came from.
 
     Args:
         missing_right: says why the user may not send dead letters to a topic in this way, if so.
     """
-    targets = RedriveTargets(client.admin, choice.group, named_topic=None, only_group=only_group)
     origins: set[TopicPartition] = set()
     outlook = Outlook(origins=origins)
     denials: dict[str, str | None] = {}
     for origin, count in choice.origins.items():
         if origin == UNKNOWN_ORIGIN:
-            outlook.refused["they come from more partitions than the console can check"] += count
+            outlook.refused[
+                "their origin is unknown, or they come from more partitions than the console can check"
+            ] += count
             continue
         obstacle = await targets.obstacle(LetterHistory(*origin, _LAST_OFFSET, 0, choice.group, "", "", 0, 0, 0, 0))
         if obstacle is None and origin.topic not in denials:

@@ -12,7 +12,6 @@ from logcluster.apps.console.records.rows import LISTED_SIZE_BYTES_MAX
 from logcluster.client.client import Client
 from logcluster.client.redrive.values import DeadLetter
 from logcluster.model.limits import QUEUE_TEXT_LENGTH_MAX, TOPIC_NAME_LENGTH_MAX
-from logcluster.record.dead_letters import read_history, redrive_count
 from logcluster.schemas.wire_format import find_schema_id
 
 EXCERPTS_MAX: Final = 200
@@ -34,9 +33,8 @@ async def _read(client: Client, scan: Scan, partition: int, offsets: Collection[
     for span in spans_of(offsets):
         async with open_reader(client, scan.topic, {partition: span}) as consumer:
             async for record in consumer:
-                history = read_history(record.headers) if record.offset in offsets else None
-                if history is not None and history.group == scan.index.group:
-                    yield DeadLetter(record=record, history=history, redrive_count=redrive_count(record.headers))
+                if record.offset in offsets and (letter := scan.letter_of(record)) is not None:
+                    yield letter
 
 
 async def read_letter(client: Client, scan: Scan | None, partition: int, offset: int) -> DeadLetter:

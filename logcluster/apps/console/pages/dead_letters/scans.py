@@ -5,14 +5,18 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Iterator
+from contextlib import aclosing
 from typing import Final
 
 from logcluster.apps.console.pages.dead_letters.index import LETTERS_MAX, LetterIndex
 from logcluster.client.client import Client
 from logcluster.client.consumer import Consumer
+from logcluster.client.records import ConsumerRecord
+from logcluster.client.redrive.letter_queues import LetterQueue
 from logcluster.client.redrive.values import DeadLetter
 from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
 from logcluster.model.limits import KIB, MIB
+from logcluster.record.dead_letters import read_history, redrive_count
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.fan_out import together
 from logcluster.runtime.scope import TaskScope
@@ -40,11 +44,17 @@ def open_reader(client: Client, topic: str, spans: dict[int, range]) -> Consumer
 
 
 class Scan:
-    """The index of a group's dead letters in one topic, and how far it has read."""
+    """The index of a group's dead letters in one topic, and how far it has read.
+
+    Attributes:
+        holder: the AMQP or SQS queue that the topic belongs to, if any, as a page has last seen it.
+    """
 
     def __init__(self, group: str, topic: str, topic_id: bytes, clock: Clock) -> None:
         self.topic = topic
         self.topic_id = topic_id
+        self.holder: LetterQueue | None = None
+        self._message_count = 0
         self.index = LetterIndex(group)
         self.error: LogClusterError | None = None
         """Why the last attempt to read failed."""
@@ -55,6 +65,25 @@ class Scan:
         self._clock = clock
         self._has_reached_end = False
         self._watched_ms = self._turn_ms = clock.monotonic_ms()
+
+    def letter_of(self, record: ConsumerRecord) -> DeadLetter | None:
+        """Return a record of the topic as a dead letter of the group, or None."""
+        if self.holder is not None:
+            return self.holder.letter_of(record, self.index.group)
+        history = read_history(record.headers)
+        if history is None or history.group != self.index.group:
+            return None
+        return DeadLetter(record=record, history=history, redrive_count=redrive_count(record.headers))
+
+    def is_outdated_by(self, holder: LetterQueue | None) -> bool:
+        """Whether messages have left the queue. That leaves no mark in its log, so the scan must start again."""
+        if holder is None or self.holder is None:
+            return holder is not self.holder
+        if self.task is not None and not self.task.done():
+            return False
+        unread_count = holder.state.end_offset - self.index.positions.get(0, 0)
+        is_same = holder.has_consumers == self.holder.has_consumers
+        return not is_same or holder.state.depth != self._message_count + unread_count
 
     def _unread(self) -> dict[int, range]:
         positions = self.index.positions
@@ -94,7 +123,7 @@ class Scan:
                     await self._in_turns(index.remove(partition, range(span.start)))
                 index.rewind_if_there_is_room()
                 if unread := self._unread():
-                    await self._read(client, unread)
+                    await (self._read(client, unread) if self.holder is None else self._peek(self.holder, unread[0]))
                 elif spans is self.spans:
                     self._has_reached_end = True
                     break
@@ -113,6 +142,18 @@ class Scan:
                     return
         # The last offsets may belong to transaction markers, which a consumer does not return.
         self.index.positions |= {partition: span.stop for partition, span in spans.items()}
+        self._has_reached_end = True
+
+    async def _peek(self, holder: LetterQueue, span: range) -> None:
+        async with aclosing(holder.messages(span)) as messages:
+            async for message in messages:
+                letter = self.letter_of(message.record)
+                self.index.take(message.record, None if letter is None else letter.history)
+                self._message_count += 1
+                await self._give_turn()
+                if self._clock.monotonic_ms() - self._watched_ms >= WATCHED_MS:
+                    return
+        self.index.positions[0] = span.stop
         self._has_reached_end = True
 
     async def _in_turns(self, steps: Iterator[None]) -> None:
@@ -135,7 +176,7 @@ class Scans:
         self._clock = clock
         self._scans: OrderedDict[tuple[str, str], Scan] = OrderedDict()
 
-    async def current(self, group: str, topic: str, *, wait_ms: int) -> Scan | None:
+    async def current(self, group: str, topic: str, holder: LetterQueue | None, *, wait_ms: int) -> Scan | None:
         """Update a scan, waiting for it no longer than `wait_ms`. Returns None if the topic does not exist."""
         admin, key = self._client.admin, (group, topic)
         try:
@@ -146,12 +187,17 @@ class Scans:
         known = self._scans.get(key)
         read_before = {} if known is None else dict(known.index.positions)
         starts, ends = await together(lambda: admin.list_offsets(topic, "earliest"), lambda: admin.list_offsets(topic))
+        if holder is not None:
+            ends = [holder.state.end_offset]
         # A log that ends before what was read earlier has lost records, as in an unclean election.
         if known is not None and (
-            known.topic_id != topic_id or any(read_before.get(number, 0) > end for number, end in enumerate(ends))
+            known.topic_id != topic_id
+            or known.is_outdated_by(holder)
+            or any(read_before.get(number, 0) > end for number, end in enumerate(ends))
         ):
             self._drop(key)
         scan = self._scans.setdefault(key, Scan(group, topic, topic_id, self._clock))
+        scan.holder = holder
         self._scans.move_to_end(key)
         while len(self._scans) > SCANS_MAX or (len(self._scans) > 1 and self._letter_count() > LETTERS_MAX):
             self._drop(next(iter(self._scans)))

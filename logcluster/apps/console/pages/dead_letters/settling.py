@@ -28,9 +28,11 @@ from logcluster.apps.console.pages.dead_letters.plans import (
 from logcluster.apps.console.pages.dead_letters.reading import read_letter
 from logcluster.apps.console.pages.dead_letters.scans import Scan
 from logcluster.apps.console.pages.dead_letters.user_state import find_source, missing_rights, state_of
+from logcluster.apps.console.pages.queue_names import name_of
 from logcluster.apps.console.routing import Routes
 from logcluster.apps.console.visit import REFRESH_HEADER
 from logcluster.client.admin.topic_readers import groups_reading, queued_topics
+from logcluster.client.redrive.locations import targets_of
 from logcluster.client.redrive.settlement import BATCH_RECORDS_MAX
 from logcluster.client.redrive.targets import Compaction, find_compaction
 from logcluster.model.errors import ProducerFenced
@@ -60,7 +62,7 @@ async def _preview(ctx: Context, group: str, *, to_purge: bool) -> Response:
     if ctx.is_read_only:
         raise InvalidInput("this console is read-only, so it cannot send back or discard dead letters", status=403)
     source = await find_source(ctx, group)
-    if missing := await missing_rights(ctx, source.topic, to_purge=to_purge):
+    if missing := await missing_rights(ctx, source, to_purge=to_purge):
         raise InvalidInput(
             f"you may read these dead letters, but not {'discard them' if to_purge else 'send them back'}",
             hint=f"ask an administrator for {', '.join(missing)}",
@@ -96,6 +98,7 @@ async def _preview(ctx: Context, group: str, *, to_purge: bool) -> Response:
         plan=plan,
         id=state_of(ctx).keep(plan),
         default_way=default_way(plan.outlooks),
+        is_of_named_queue=await _is_of_named_queue(ctx, scan),
         default_rate=RATE_DEFAULT,
         rate_max=RATE_MAX,
         readers=None if readers.value is None else sorted(set().union(*readers.value.values())),
@@ -122,6 +125,9 @@ async def _destination(ctx: Context, scan: Scan) -> str | None:
     """The other topic to which the user wants to send the dead letters, if any."""
     if not (to := ctx.query.text("to")):
         return None
+    named = await ctx.client.admin.queues.find(to)
+    if len(named) == 1 and to not in await ctx.client.admin.list_topics():
+        to = named[0].group
     check_topic_name(to)
     if to == scan.topic:
         raise InvalidInput(f"{to!r} is the topic that holds these dead letters", hint="choose another", field="to")
@@ -144,11 +150,20 @@ async def _ways_back(ctx: Context, scan: Scan, choice: Choice) -> dict[Way, Outl
         return None if may_write else f"you lack the write permission on topic {topic!r}"
 
     outlooks: dict[Way, Outlook] = {}
-    if await queued_topics(ctx.client.admin, choice.group, allow_partial=True):
-        outlooks["group"] = await outlook_of_return(ctx.client, choice, only_group=True, missing_right=to_requeue)
+    admin, source = ctx.client.admin, scan.holder or scan.topic
+    if not await _is_of_named_queue(ctx, scan) and await queued_topics(admin, choice.group, allow_partial=True):
+        targets = await targets_of(admin, choice.group, source, only_group=True)
+        outlooks["group"] = await outlook_of_return(targets, choice, missing_right=to_requeue)
         await subtract_deleted(ctx.client, ctx.clock, scan, choice, outlooks["group"])
-    outlooks["everyone"] = await outlook_of_return(ctx.client, choice, only_group=False, missing_right=to_copy)
+    outlooks["everyone"] = await outlook_of_return(
+        await targets_of(admin, choice.group, source), choice, missing_right=to_copy
+    )
     return outlooks
+
+
+async def _is_of_named_queue(ctx: Context, scan: Scan) -> bool:
+    """Whether the dead letters are those of AMQP or SQS queues, to which they can only return as copies."""
+    return scan.holder is not None and (await name_of(ctx, scan.index.group)).protocol != "native"
 
 
 @routes.post("/dead-letters/jobs/{job_id}")
@@ -181,6 +196,7 @@ async def start(ctx: Context, job_id: str) -> Response:
 async def progress(ctx: Context, job_id: str) -> Response:
     """Show the progress of a job, and its receipt when it has ended."""
     job = _job(ctx, job_id)
+    await name_of(ctx, job.subject.plan.choice.group)
     return ctx.render(
         "dead_letters/job.html",
         job=job,

@@ -10,8 +10,10 @@ from weakref import WeakKeyDictionary
 from logcluster.apps.console.jobs import Job, Jobs
 from logcluster.apps.console.pages.dead_letters.plans import Plan, Settlement
 from logcluster.apps.console.pages.dead_letters.scans import Scan, Scans
-from logcluster.client.admin.dead_letter_topics import is_cloud_queue
-from logcluster.model.errors import TopicAuthorizationFailed
+from logcluster.apps.console.pages.queue_names import name_of
+from logcluster.client.redrive.letter_queues import LetterQueue
+from logcluster.client.redrive.locations import NO_DEAD_LETTER_QUEUE, locate
+from logcluster.model.errors import InvalidRequest, TopicAuthorizationFailed
 from logcluster.model.names import check_topic_name
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.record.dead_letters import SETTLED_HEADER
@@ -22,7 +24,6 @@ if TYPE_CHECKING:
 
 PLANS_MAX: Final = 50
 SCAN_WAIT_MS: Final = 150
-TOPIC_SETTING: Final = "queue.dead.letter.topic"
 
 
 class UserState:
@@ -60,34 +61,51 @@ def state_of(ctx: Context) -> UserState:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A group's dead-letter topic. `scan` is None if the topic does not exist, or is an SQS queue."""
+    """Where a group's dead letters are. `scan` is None if that topic does not exist."""
 
     topic: str
     scan: Scan | None
-    is_cloud_queue: bool = False
+    absence: InvalidRequest | None = None
+    """Why an AMQP or SQS queue keeps none."""
+
+    @property
+    def holder(self) -> LetterQueue | None:
+        """The AMQP or SQS queue that the topic belongs to."""
+        return None if self.scan is None else self.scan.holder
 
 
 async def find_source(ctx: Context, group: str, *, wait_ms: int = SCAN_WAIT_MS) -> Source:
-    """Find the dead letters of a group, in the topic that the query names or else in that of its settings."""
-    topic = ctx.query.text("topic") or (await ctx.client.admin.describe_group_config(group))[TOPIC_SETTING].value
-    check_topic_name(topic)
-    if await is_cloud_queue(ctx.client.admin, topic):
-        return Source(topic, None, is_cloud_queue=True)
+    """Find the dead letters of a group, in the topic that the query names or else where its settings send them."""
+    if named := ctx.query.text("topic"):
+        check_topic_name(named)
+    await name_of(ctx, group)
+    try:
+        found = await locate(ctx.client.admin, group, named or None)
+    except InvalidRequest as error:
+        if error.facts.get("reason") != NO_DEAD_LETTER_QUEUE:
+            raise
+        return Source("", None, error)
+    holder, topic = (found, found.topic) if isinstance(found, LetterQueue) else (None, found)
     # The index holds error texts, and may have been built before the permission was revoked.
-    if not await ctx.viewer.may(AclOperation.READ, ResourceType.TOPIC, topic):
-        raise TopicAuthorizationFailed(
-            f"you may not read topic {topic!r}, so any dead letters of this group are hidden from you",
-            hint="ask an administrator for the read permission on that topic",
-        )
-    return Source(topic, await state_of(ctx).scans.current(group, topic, wait_ms=wait_ms))
+    for kind in (ResourceType.TOPIC, *([ResourceType.GROUP] if holder else ())):
+        if not await ctx.viewer.may(AclOperation.READ, kind, topic):
+            noun = kind.name.lower()
+            raise TopicAuthorizationFailed(
+                f"you may not read {noun} {topic!r}, so any dead letters of this group are hidden from you",
+                hint=f"ask an administrator for the read permission on that {noun}",
+            )
+    return Source(topic, await state_of(ctx).scans.current(group, topic, holder, wait_ms=wait_ms))
 
 
-async def missing_rights(ctx: Context, topic: str, *, to_purge: bool) -> list[str]:
+async def missing_rights(ctx: Context, source: Source, *, to_purge: bool) -> list[str]:
     """The permissions that the user lacks for settling any dead letter of a topic."""
+    topic = source.topic
     needed = [
         (AclOperation.WRITE, ResourceType.TOPIC, topic, "write on topic"),
         (AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID, f"{SETTLED_HEADER}:{topic}", "write on transactional ID"),
     ]
     if to_purge:
         needed.append((AclOperation.DELETE, ResourceType.TOPIC, topic, "delete on topic"))
+    if source.holder is not None:
+        needed = [(AclOperation.ALTER_CONFIGS, ResourceType.GROUP, topic, "alter-configs on group")]
     return [f"{text} `{name}`" for operation, kind, name, text in needed if not await ctx.may(operation, kind, name)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.apps.console.pages.queues import decisions, state
+from logcluster.apps.console.pages.queues import decisions, listing, removal, state
 from logcluster.apps.console.routing import Routes
 
-routes: Final = Routes([*state.routes, *decisions.routes])
+routes: Final = Routes([*listing.routes, *state.routes, *removal.routes, *decisions.routes])

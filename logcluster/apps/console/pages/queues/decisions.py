@@ -8,6 +8,7 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import InvalidInput
+from logcluster.apps.console.pages.queue_names import name_of
 from logcluster.apps.console.pages.queues.diagnosis import PAUSED
 from logcluster.apps.console.routing import Routes
 from logcluster.client.admin.queue_descriptions import Decision, QueuedRecord
@@ -58,7 +59,8 @@ async def decide(ctx: Context, group: str, topic: str, partition: int, offset: i
         outcome = Outcome(error=InvalidInput(message, hint="its current state is shown below", status=409))
     if outcome.error is not None:
         return await _render(ctx, group, topic, partition, offset, outcome)
-    notice = f"The record at offset {offset} of {topic}-{partition} {_RESULTS[decision]}."
+    await name_of(ctx, group)
+    notice = f"The record at offset {offset} of {ctx.visit.place(topic, partition)} {_RESULTS[decision]}."
     return ctx.redirect(ctx.url("queues", group), notice=notice)
 
 
@@ -78,6 +80,7 @@ async def _render(
 ) -> Response:
     decision = _decision(ctx)
     _check_place(topic, partition)
+    await name_of(ctx, group)
     found = await ctx.client.admin.queues.peek(group, topic, partition=partition, from_offset=offset, limit=1)
     queued: QueuedRecord | None = next((one for one in found if one.record.offset == offset), None)
     await ctx.decode([queued.record] if queued else [], is_list=False)

@@ -49,13 +49,23 @@ def diagnose(facts: QueueFacts, *, paused: bool) -> list[Finding]:
         found.append(Finding("Paused", "warning", "This queue is paused", text))
     # A broker that did not answer may have workers.
     if facts.lacks_workers and not facts.failures:
-        text = f"Start a worker of this group to process {count(facts.depth, 'unfinished record')}."
-        found.append(Finding("No workers", "warning", "No worker is connected", text))
+        found.append(_unattended(facts))
     # A cloud queue has no retry delays: its senders have asked for the delay.
     if facts.depth and facts.delayed_count == facts.depth and not facts.is_cloud_queue:
         text = "Each unfinished record has failed, and is delivered again after a delay. The errors are listed below."
         found.append(Finding("Retrying", "warning", "All records are waiting for a retry", text))
     return found
+
+
+def _unattended(facts: QueueFacts) -> Finding:
+    records = count(facts.depth, "unfinished record")
+    if facts.name is None or facts.name.protocol == "native":
+        text = f"Start a worker of this group to process {records}."
+        return Finding("No workers", "warning", "No worker is connected", text)
+    title = (
+        "No receiver has asked for messages in the last minute" if facts.is_cloud_queue else "No consumer is connected"
+    )
+    return Finding("No consumers", "warning", title, f"The queue has {records}.")
 
 
 def _blocks(facts: QueueFacts) -> list[Finding]:
@@ -88,7 +98,7 @@ def status(facts: QueueFacts, findings: list[Finding]) -> tuple[str, str]:
     """The label and tone of the queue's badge."""
     if findings:
         return findings[0].label, findings[0].tone
-    return ("Working", "ok") if facts.depth else ("Caught up", "ok")
+    return {"working": ("Working", "ok"), "idle": ("Caught up", "ok")}.get(facts.state, ("Unknown", ""))
 
 
 def by_urgency(facts: QueueFacts) -> list[QueuePartitionFacts]:
@@ -110,6 +120,7 @@ def policy_summary(policy: Mapping[str, ConfigValue]) -> str:
     limit = int(value["delivery.count.limit"])
     end = {
         "dead-letter": "becomes a dead letter",
+        "route": "goes to the dead-letter exchange",
         "drop": "is dropped",
         "block": "blocks its partition until someone decides about it",
     }.get(value["end.action"], f"is handled by the action {value['end.action']}")

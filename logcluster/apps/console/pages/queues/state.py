@@ -1,4 +1,4 @@
-"""The list of queues, and the page of one."""
+"""The page of a queue of any protocol."""
 
 from __future__ import annotations
 
@@ -10,91 +10,57 @@ from starlette.responses import Response
 
 from logcluster.apps.console.charts import ending_with
 from logcluster.apps.console.context import Context, Outcome
-from logcluster.apps.console.failures import Failure
+from logcluster.apps.console.failures import Failure, is_denial
 from logcluster.apps.console.pages.dead_letters.browsing import kind_of
-from logcluster.apps.console.pages.dead_letters.counts import counts_of
 from logcluster.apps.console.pages.dead_letters.user_state import find_source
+from logcluster.apps.console.pages.queue_names import name_of
 from logcluster.apps.console.pages.queues import diagnosis
-from logcluster.apps.console.paging import listing, page_of
+from logcluster.apps.console.pages.queues.removal import may_remove
+from logcluster.apps.console.paging import Page, page_of
 from logcluster.apps.console.routing import Routes
+from logcluster.apps.routing.entries import key_of
 from logcluster.client.admin.queue_descriptions import QueuedRecord, QueueFacts
 from logcluster.model.errors import QueueNotFound
+from logcluster.model.queue_names import QueueName
 from logcluster.model.rights import AclOperation, ResourceType
+from logcluster.model.routing.entries import Binding, NamedQueue
 
 PARTITIONS_PEEKED_MAX: Final = 4
 RECORDS_SHOWN_MAX: Final = 10
 ROWS_PER_PAGE: Final = 12
 DESCRIBE_TIMEOUT_MS: Final = 9_000
 """Longer than the client waits for a broker, so that the other brokers' partitions are shown."""
-_POLICY_TIMEOUT_MS: Final = 500
+_SERIES: Final = ("depth", "in_flight", "dead_letters", "records_in", "records_out")
 
 routes: Final = Routes()
 
 
-@routes.get("/queues")
-async def all_queues(ctx: Context) -> Response:
-    """List the queues."""
-    observation = await ctx.monitor.latest()
-    rows = observation.view.queues
-    urgency = {row.group: place for place, row in enumerate(rows)}
-    page = listing(
-        rows,
-        ctx.query,
-        text=lambda row: " ".join((row.group, *row.topics)),
-        columns={
-            "group": lambda row: row.group,
-            "state": lambda row: urgency[row.group],
-            "depth": lambda row: row.depth,
-            "in_flight": lambda row: row.in_flight,
-            "delayed": lambda row: row.delayed,
-            "oldest": lambda row: row.oldest_seconds,
-            "workers": lambda row: row.workers,
-            "dead_letters": lambda row: row.dead_letters,
-        },
-        default_sort="state",
-    )
-    # A pause is a setting, which the monitor does not sample. It shows as records that wait while none is in flight.
-    suspects = [row.group for row in page.rows if row.depth and not row.in_flight]
-    async with ctx.sections() as scope:
-        describe = ctx.client.admin.describe_group_config
-        tasks = [
-            scope.spawn(ctx.attempt(describe(one), timeout_ms=_POLICY_TIMEOUT_MS), name="policy") for one in suspects
-        ]
-        paused = {one for one, task in zip(suspects, tasks, strict=True) if diagnosis.is_paused((await task).value)}
-    return ctx.render(
-        "queues/list.html",
-        observation=observation,
-        page=page,
-        counts=counts_of(observation),
-        paused=paused,
-        depths={row.group: ctx.history.series("queue", row.group, "depth") for row in page.rows},
-    )
-
-
 @routes.get("/queues/{group}")
 async def one_queue(ctx: Context, group: str) -> Response:
-    """Show the state of a group's queues."""
-    admin = ctx.client.admin
+    """Show the state of a queue. The name of an AMQP or SQS queue leads to its group."""
+    # Asking the monitor also makes it sample often enough for the charts.
+    admin, name = ctx.client.admin, await name_of(ctx, group)
+    if name.is_exclusive:
+        return await _exclusive(ctx, name)
     async with ctx.sections() as scope:
         policy_task = scope.spawn(ctx.attempt(admin.describe_group_config(group)), name="policy")
         source_task = scope.spawn(ctx.attempt(find_source(ctx, group, wait_ms=50)), name="dead-letters")
-        # Asking the monitor also makes it sample often enough for the charts.
-        kind_task = scope.spawn(kind_of(ctx, group), name="kind")
-        described = await ctx.attempt(admin.queues.describe(group), timeout_ms=DESCRIBE_TIMEOUT_MS)
-        if isinstance(described.error, QueueNotFound) and await kind_task == "group":
-            return ctx.redirect(ctx.url("groups", group))
+        declared_task = scope.spawn(ctx.attempt(_declared(ctx, name)), name="declaration")
+        described = await ctx.attempt(admin.queues.describe(name), timeout_ms=DESCRIBE_TIMEOUT_MS)
         if (facts := described.value) is None:
             assert described.error is not None
-            raise described.error
+            return await _redirect_or_raise(ctx, group, described.error)
         records = await _peek(ctx, facts)
-        policy, source = await policy_task, await source_task
+        policy, source, declared = await policy_task, await source_task, await declared_task
     paused = diagnosis.is_paused(policy.value)
     findings = diagnosis.diagnose(facts, paused=paused)
     return ctx.render(
         "queues/queue.html",
         group=group,
+        name=name,
         facts=facts,
-        topics=sorted({one.topic for one in facts.partitions} | {name.topic for name in facts.failures}),
+        declared=declared,
+        topics=sorted({one.topic for one in facts.partitions} | {one.topic for one in facts.failures}),
         findings=findings,
         badge=diagnosis.status(facts, findings),
         paused=paused,
@@ -105,10 +71,48 @@ async def one_queue(ctx: Context, group: str) -> Response:
         partitions=page_of(diagnosis.by_urgency(facts), ctx.query, size=ROWS_PER_PAGE, parameter="partitions"),
         workers=page_of(facts.sessions, ctx.query, size=ROWS_PER_PAGE, parameter="workers"),
         may_decide=await ctx.may(AclOperation.ALTER_CONFIGS, ResourceType.GROUP, group),
+        may_delete=await may_remove(ctx, name, "delete"),
+        may_send=name.protocol != "native" and await ctx.may(AclOperation.WRITE, ResourceType.TOPIC, group),
         now_ms=ctx.clock.now_ms(),
         ending_with=ending_with,
-        series={name: ctx.history.series("queue", group, name) for name in ("depth", "in_flight", "dead_letters")},
+        series={key: ctx.history.series("queue", group, key) for key in _SERIES},
     )
+
+
+async def _redirect_or_raise(ctx: Context, group: str, error: Failure) -> Response:
+    if isinstance(error, QueueNotFound) and await kind_of(ctx, group) == "group":
+        return ctx.redirect(ctx.url("groups", group))
+    if isinstance(error, QueueNotFound) or is_denial(error):
+        found = (await ctx.attempt(ctx.client.admin.queues.find(group))).value or ()
+        if others := [name.group for name in found if name.group != group]:
+            return ctx.redirect(ctx.url("queues", *others) if len(others) == 1 else ctx.url("queues", q=group))
+    raise error
+
+
+async def _exclusive(ctx: Context, name: QueueName) -> Response:
+    facts = await ctx.client.admin.queues.describe(name)
+    badge = diagnosis.status(facts, diagnosis.diagnose(facts, paused=False))
+    declared = await ctx.attempt(_declared(ctx, name))
+    return ctx.render("queues/exclusive.html", name=name, facts=facts, badge=badge, declared=declared)
+
+
+@dataclass(frozen=True, slots=True)
+class Declared:
+    """An AMQP queue's entry, and the bindings to it."""
+
+    queue: NamedQueue
+    sources: Page[Binding]
+    is_partial: bool
+
+
+async def _declared(ctx: Context, name: QueueName) -> Declared | None:
+    if name.virtual_host is None:
+        return None
+    found = await ctx.client.admin.routing.definitions(name.virtual_host, name=name.name)
+    queue = next((one for one in found.queues if one.name == name.name), None)
+    bindings = [one for one in found.bindings if (one.destination_type, one.destination) == ("queue", name.name)]
+    sources = page_of(sorted(bindings, key=key_of), ctx.query, parameter="sources")
+    return None if queue is None else Declared(queue, sources, found.is_partial)
 
 
 @dataclass(frozen=True, slots=True)
