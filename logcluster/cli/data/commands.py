@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any
@@ -10,10 +11,11 @@ from typing import Annotated, Any
 import typer
 
 from logcluster.cli.command import Settings, command
+from logcluster.cli.data.csv_records import CsvOptions, columns_option, delimiter_option
 from logcluster.cli.data.formats import compile_format, decoded_json_line, printed_parts, value_per_line
 from logcluster.cli.data.input_records import JSON_LINE_BYTES_MAX, JsonReader, LineReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX
-from logcluster.cli.file_text import CarriageReturns, Say
+from logcluster.cli.file_text import CarriageReturns, Say, encoding_option
 from logcluster.cli.output import note
 from logcluster.cli.positions import PositionKind, position, say_local_day, time_ms
 from logcluster.cli.values import duration_ms, header_pairs, separator_bytes
@@ -32,10 +34,11 @@ class CompressionChoice(StrEnum):
 
 
 class InputFormat(StrEnum):
-    """The format of each input line."""
+    """The format of the input."""
 
     LINE = "line"
     JSON = "json"
+    CSV = "csv"
 
 
 class IsolationChoice(StrEnum):
@@ -55,6 +58,7 @@ def register(app: typer.Typer) -> None:
         "produce",
         example="seq 1000 | logcluster produce orders\n"
         "logcluster produce orders lines.txt --key-separator : --header source=import\n"
+        "logcluster produce orders orders.csv --format csv --key-column id\n"
         "logcluster produce orders --format json < backup.jsonl",
     )(produce_command)
     command(
@@ -75,7 +79,7 @@ InputFormatOption = Annotated[
         "--format",
         help=(
             "Input format. With `line`, each line is a value. With `json`, each line is an object as printed by "
-            "`consume -o json`."
+            "`consume -o json`. With `csv`, each row becomes a JSON object of strings, named by the first row."
         ),
     ),
 ]
@@ -89,6 +93,44 @@ KeySeparatorOption = Annotated[
             "Split each line into key and value at the first S. A line without S has no key. Escapes such as \\t are "
             "supported."
         ),
+    ),
+]
+KeyColumnOption = Annotated[
+    str | None,
+    typer.Option(
+        "--key-column",
+        metavar="NAME",
+        help="With --format csv, use this column as the key. An empty field means no key.",
+    ),
+]
+DelimiterOption = Annotated[
+    str | None,
+    typer.Option(
+        "--delimiter",
+        metavar="CHAR",
+        help="With --format csv, the character between fields. [default: comma, semicolon, tab or pipe, as detected]",
+    ),
+]
+ColumnsOption = Annotated[
+    str | None,
+    typer.Option(
+        "--columns",
+        metavar="NAMES",
+        help="With --format csv, the column names for input without a header, such as id,name.",
+    ),
+]
+SkipLinesOption = Annotated[
+    int | None,
+    typer.Option(
+        "--skip-lines", metavar="N", min=0, help="With --format csv, ignore the first N lines, such as a title."
+    ),
+]
+EncodingOption = Annotated[
+    str | None,
+    typer.Option(
+        "--encoding",
+        metavar="NAME",
+        help="Convert the input from this encoding, such as cp1252, to UTF-8. A byte order mark takes precedence.",
     ),
 ]
 HeaderOption = Annotated[
@@ -176,6 +218,11 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     input_format: InputFormatOption = InputFormat.LINE,
     key: Annotated[str | None, typer.Option("-k", "--key", help="Key for every record.")] = None,
     key_separator: KeySeparatorOption = None,
+    key_column: KeyColumnOption = None,
+    delimiter: DelimiterOption = None,
+    columns: ColumnsOption = None,
+    skip_lines: SkipLinesOption = None,
+    encoding: EncodingOption = None,
     headers: HeaderOption = None,
     tombstone: Annotated[
         bool, typer.Option("-Z", "--tombstone", help="Send an empty value as a tombstone, which deletes its key.")
@@ -192,7 +239,7 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     ttl: TtlOption = None,
     priority: PriorityOption = None,
 ) -> None:
-    """Write records to a topic, one per input line.
+    """Write records to a topic, one per input line or CSV row.
 
     Stops at the first record that fails and reports its line number, how many records were acknowledged, and how many
     have an unknown outcome. The summary goes to standard error, or to standard output with -o json.
@@ -208,28 +255,61 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     if partitioner is not None:
         producer["partitioner"] = partitioner
     notices = Notices(settings)
-    read_record = record_reader(
-        input_format,
-        notices.say,
-        headers=headers,
-        partition=partition,
-        key=key,
-        key_separator=key_separator,
-        tombstone=tombstone,
-        keep_partitions=keep_partitions,
-    )
+    if raw and encoding is not None:
+        raise typer.BadParameter("--encoding and --raw cannot be combined")
+    parser: ReadRecord | CsvOptions
+    if input_format is InputFormat.CSV:
+        others = {"--key-separator": key_separator, "--tombstone": tombstone or None, "--raw": raw or None}
+        _refuse_given(others | {"--keep-partitions": keep_partitions or None}, "cannot be combined with --format csv")
+        if key is not None and key_column is not None:
+            raise typer.BadParameter("--key and --key-column cannot be combined")
+        parser = CsvOptions(
+            delimiter=None if delimiter is None else delimiter_option(delimiter),
+            columns=None if columns is None else columns_option(columns),
+            skipped_line_count=skip_lines or 0,
+            key_column=key_column,
+            key=None if key is None else os.fsencode(key),
+            headers=header_pairs(headers),
+            partition=partition,
+        )
+    else:
+        others = {"--key-column": key_column, "--delimiter": delimiter, "--columns": columns}
+        _refuse_given(others | {"--skip-lines": skip_lines}, "requires --format csv")
+        parser = record_reader(
+            input_format,
+            notices.say,
+            headers=headers,
+            partition=partition,
+            key=key,
+            key_separator=key_separator,
+            tombstone=tombstone,
+            keep_partitions=keep_partitions,
+        )
+    is_by_line = input_format is InputFormat.LINE and not raw
+    if is_by_line and file is not None and file.suffix.lower() in {".csv", ".tsv"}:
+        notices.say(
+            "each line is sent as it is, including a header, and a quoted line break splits its row; to send each row "
+            "as a JSON object, use --format csv"
+        )
     options = ProduceOptions(
         topic=topic,
         path=file,
-        read_record=read_record,
+        parser=parser,
+        encoding=None if encoding is None else encoding_option(encoding),
         notices=notices,
         is_raw=raw,
         carriage_returns=carriage_returns(input_format, is_crlf=crlf, is_raw=raw),
-        line_bytes_max=LINE_BYTES_MAX if input_format is InputFormat.LINE else JSON_LINE_BYTES_MAX,
+        line_bytes_max=JSON_LINE_BYTES_MAX if input_format is InputFormat.JSON else LINE_BYTES_MAX,
         producer=producer,
         timing=_timing(delay, deliver_at, ttl) | ({} if priority is None else {"priority": priority}),
     )
     await produce(settings, options)
+
+
+def _refuse_given(options: Mapping[str, object], reason: str) -> None:
+    for name, value in options.items():
+        if value is not None:
+            raise typer.BadParameter(f"{name} {reason}")
 
 
 def _timing(delay: str | None, deliver_at: str | None, ttl: str | None) -> dict[str, int]:

@@ -112,8 +112,8 @@ def _object(line: bytes) -> dict[str, object]:
         document = json.loads(line.decode())
     except UnicodeDecodeError as error:
         raise InputRefused(
-            f"byte {error.start + 1} is not UTF-8: {_excerpt(line)}",
-            hint="JSON must be UTF-8; convert the input with `iconv`",
+            f"byte {error.start + 1} is not UTF-8: {excerpt(line)}",
+            hint="JSON must be UTF-8; name the input's encoding, as in --encoding cp1252",
         ) from error
     except (json.JSONDecodeError, RecursionError) as error:
         why = (
@@ -122,12 +122,12 @@ def _object(line: bytes) -> dict[str, object]:
             else "nested too deeply"
         )
         raise InputRefused(
-            f"invalid JSON: {why}: {_excerpt(line)}",
+            f"invalid JSON: {why}: {excerpt(line)}",
             hint="each line must be one object, as printed by `consume -o json` or `jq -c`",
         ) from error
     if not isinstance(document, dict):
         raise InputRefused(
-            f"expected a JSON object: {_excerpt(line)}",
+            f"expected a JSON object: {excerpt(line)}",
             hint="use `jq -c '.[]'` to print the items of an array one per line",
         )
     return document
@@ -142,12 +142,12 @@ def _bytes(document: dict[str, object], name: str) -> bytes | None:
         try:
             return base64.b64decode(encoded, validate=True)  # type: ignore[arg-type]  # TypeError is handled below
         except (ValueError, TypeError) as error:
-            raise InputRefused(f"{name}_base64 is not valid base64: {_excerpt(encoded)}") from error
+            raise InputRefused(f"{name}_base64 is not valid base64: {excerpt(encoded)}") from error
     if text is None:
         return None
     if not isinstance(text, str):
         raise InputRefused(
-            f"{name} must be a string: {_excerpt(text)}",
+            f"{name} must be a string: {excerpt(text)}",
             hint=f"use `jq -c '.{name} |= tojson'` to convert it to a string",
         )
     return _encoded(text, name)
@@ -170,13 +170,13 @@ def _headers(found: object) -> Headers:
         return [(name, _bytes({"value": value}, "value")) for name, value in found.items()]
     if not isinstance(found, list) or not all(isinstance(header, dict) for header in found):
         raise InputRefused(
-            f"headers must be an array of objects: {_excerpt(found)}", hint='write [{"key": "a", "value": "1"}]'
+            f"headers must be an array of objects: {excerpt(found)}", hint='write [{"key": "a", "value": "1"}]'
         )
     headers: Headers = []
     for header in found:
         name = header.get("key")
         if not isinstance(name, str):
-            raise InputRefused(f"a header has no key: {_excerpt(header)}", hint='write {"key": "a", "value": "1"}')
+            raise InputRefused(f"a header has no key: {excerpt(header)}", hint='write {"key": "a", "value": "1"}')
         _encoded(name, "the key of a header")
         headers.append((name, _bytes(header, "value")))
     return headers
@@ -188,11 +188,12 @@ def _integer(document: dict[str, object], name: str, most: int) -> int | None:
     if number is None or number == -1:
         return None
     if not isinstance(number, int) or isinstance(number, bool) or not 0 <= number <= most:
-        raise InputRefused(f"{name} must be an integer from 0 to {most}: {_excerpt(number)}")
+        raise InputRefused(f"{name} must be an integer from 0 to {most}: {excerpt(number)}")
     return number
 
 
-def _excerpt(found: object) -> str:
+def excerpt(found: object, *, length_max: int = _EXCERPT_LENGTH_MAX) -> str:
+    """The start of a piece of input, for an error message."""
     text = found.decode(errors="replace") if isinstance(found, bytes) else json.dumps(found, ensure_ascii=False)
-    shown = text if len(text) <= _EXCERPT_LENGTH_MAX else f"{text[:_EXCERPT_LENGTH_MAX]}…"
+    shown = text if len(text) <= length_max else f"{text[:length_max]}…"
     return printable(shown)

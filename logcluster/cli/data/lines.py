@@ -14,7 +14,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
-from logcluster.cli.file_text import InputRefused, Say, as_utf8
+from logcluster.cli.file_text import InputRefused, Say, as_utf8, with_line_feeds
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 
 CHUNK_BYTES: Final = 1024 * 1024
@@ -73,7 +73,12 @@ class LineSplitter:
 
 
 async def read_lines(
-    path: Path | None, *, say: Say | None = None, size_bytes_max: int = LINE_BYTES_MAX
+    path: Path | None,
+    *,
+    say: Say | None = None,
+    size_bytes_max: int = LINE_BYTES_MAX,
+    encoding: str | None = None,
+    translates_endings: bool = False,
 ) -> AsyncGenerator[list[bytes], None]:
     """Lists of lines without their line feeds; a last line without one counts.
 
@@ -81,6 +86,8 @@ async def read_lines(
         path: a file; None is standard input.
         say: called with what `as_utf8` finds; None takes the bytes as they are.
         size_bytes_max: of a line.
+        encoding: of input without a byte order mark; None passes its bytes on.
+        translates_endings: whether lines may also end with CRLF or CR.
 
     Raises:
         OSError: the file cannot be read.
@@ -88,7 +95,9 @@ async def read_lines(
     """
     splitter = LineSplitter(size_bytes_max)
     chunks = _read_chunks(path)
-    async for chunk in chunks if say is None else as_utf8(chunks, say):
+    if say is not None:
+        chunks = as_utf8(chunks, say, encoding)
+    async for chunk in with_line_feeds(chunks) if translates_endings else chunks:
         lines = splitter.feed(chunk)
         if lines:
             yield lines

@@ -1,4 +1,4 @@
-"""`logcluster produce`: sends one record per line, pipelined, until the input ends or a record fails.
+"""`logcluster produce`: sends one record per line or CSV row, pipelined, until the input ends or a record fails.
 
 Standard output stays empty, except for the summary with -o json. The text summary, notices about the input and the
 progress bar go to standard error. However the command stops, it reports the outcome of the records sent so far.
@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
 
@@ -19,11 +20,13 @@ import typer
 
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, exit_code_of
 from logcluster.cli.connection import open_client
-from logcluster.cli.data.input_records import InputRecord, ReadRecord
+from logcluster.cli.data.csv_records import CsvOptions, CsvReader, Numbered
+from logcluster.cli.data.input_records import InputRecord, JsonReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX, read_lines, size_bytes_of
-from logcluster.cli.file_text import CarriageReturns, InputRefused
+from logcluster.cli.file_text import CarriageReturns, InputRefused, Say
 from logcluster.cli.output import ProgressLine, note, print_json, progress
 from logcluster.model.errors import BufferFull, LogClusterError, RequestTimedOut
+from logcluster.runtime.clock import SystemClock, perf_counter_ns
 
 if TYPE_CHECKING:
     from logcluster.client.futures import RecordFuture
@@ -56,12 +59,13 @@ class ProduceOptions:
 
     topic: str
     path: Path | None
-    read_record: ReadRecord
+    parser: ReadRecord | CsvOptions
     notices: Notices
     is_raw: bool = False
     """The input is bytes: nothing is noticed about it."""
     carriage_returns: CarriageReturns = CarriageReturns.NOTICED
     line_bytes_max: int = LINE_BYTES_MAX
+    encoding: str | None = None
     producer: dict[str, Any] = field(default_factory=dict)
     timing: dict[str, Any] = field(default_factory=dict)
     """When the records come, and how long they live; as `Producer.send` takes it."""
@@ -122,10 +126,10 @@ async def produce(settings: Settings, options: ProduceOptions) -> None:
     Raises:
         CommandFailed: a record failed, or the input cannot be read.
     """
-    from logcluster.runtime.clock import perf_counter_ns
-
     try:
         total_bytes = size_bytes_of(options.path)
+        if isinstance(options.parser, CsvOptions) and options.path is not None and total_bytes:
+            await _check_whole_file(options, total_bytes)
     except OSError as error:
         raise CommandFailed(f"cannot read {options.path}: {error.strerror}") from error
     if options.path is None and sys.stdin.isatty():
@@ -160,26 +164,68 @@ async def _send_all(
         InputRefused: A line is invalid, or the input cannot be decoded.
         OSError: The input cannot be read.
     """
-    from logcluster.runtime.clock import SystemClock
-
     clock = SystemClock()
-    say = None if options.is_raw else options.notices.say
-    async with aclosing(read_lines(options.path, say=say, size_bytes_max=options.line_bytes_max)) as source:
-        async for lines in _while_delivered(source, tally, bar):
-            for first in range(0, len(lines), TURN_LINES):
-                for line in lines[first : first + TURN_LINES]:
-                    record = _record_on(line, options, tally)
-                    tally.size_bytes += len(line) + 1
-                    while record is not None and not _is_taken(producer, options, record, tally):
-                        await _oldest_outcome(tally)
-                    if tally.first_error is not None:
-                        return
-                await clock.sleep_ms(0)
-                tally.collect()
+    async with aclosing(_read_records(options, tally, options.notices.say)) as source:
+        async for records in _while_delivered(source, tally, bar):
+            for line, record in records:
+                while not _is_taken(producer, options, line, record, tally):
+                    await _oldest_outcome(tally)
                 if tally.first_error is not None:
                     return
-                total = round(tally.sent * total_bytes / max(1, tally.size_bytes)) if total_bytes else None
-                bar.update(tally.acked, total=total)
+            await clock.sleep_ms(0)
+            tally.collect()
+            if tally.first_error is not None:
+                return
+            total = round(tally.sent * total_bytes / max(1, tally.size_bytes)) if total_bytes else None
+            bar.update(tally.acked, total=total)
+
+
+async def _read_records(options: ProduceOptions, tally: Tally, say: Say) -> AsyncGenerator[Iterator[Numbered], None]:
+    """Yield the records in turns. Each turn is parsed as it is iterated, so records before an invalid line are sent."""
+    parser = options.parser
+    rows = None
+    parse: Callable[[list[bytes]], Iterator[Numbered]]
+    if isinstance(parser, CsvOptions):
+        rows = CsvReader(parser, say)
+        parse, say = rows.feed, _ignore  # CSV is always text, so its conversion needs no notice
+    else:
+        parse = partial(_records_on, parse=parser, options=options, tally=tally)
+    lines = read_lines(
+        options.path,
+        say=None if options.is_raw else say,
+        size_bytes_max=options.line_bytes_max,
+        encoding=options.encoding,
+        translates_endings=isinstance(parser, CsvOptions | JsonReader),
+    )
+    async with aclosing(lines):
+        async for some in lines:
+            for first in range(0, len(some), TURN_LINES):
+                turn = some[first : first + TURN_LINES]
+                tally.size_bytes += sum(map(len, turn)) + len(turn)
+                yield parse(turn)
+    if rows is not None:
+        yield rows.finish()
+
+
+def _ignore(notice: str) -> None:
+    """Discard a notice."""
+
+
+async def _check_whole_file(options: ProduceOptions, total_bytes: int) -> None:
+    """Read a file without sending it, so that a corrected run does not repeat the rows before a mistake.
+
+    Raises:
+        CommandFailed: The file is invalid.
+    """
+    tally = Tally()
+    try:
+        with progress(f"checking {options.path}", total=total_bytes, unit="B") as bar:
+            async for records in _read_records(options, tally, _ignore):
+                deque(records, maxlen=0)
+                bar.update(tally.size_bytes)
+                await SystemClock().sleep_ms(0)  # lets Ctrl-C through
+    except InputRefused as error:
+        raise _failure(error, "no records were sent") from error
 
 
 async def _while_delivered(source: AsyncGenerator[Item, None], tally: Tally, bar: ProgressLine) -> AsyncIterator[Item]:
@@ -206,42 +252,46 @@ async def _while_delivered(source: AsyncGenerator[Item, None], tally: Tally, bar
         await scope.close()
 
 
-def _record_on(line: bytes, options: ProduceOptions, tally: Tally) -> InputRecord | None:
-    """Parse the next line. Returns None if it contains no record.
+def _records_on(lines: list[bytes], parse: ReadRecord, options: ProduceOptions, tally: Tally) -> Iterator[Numbered]:
+    """Parse lines that each contain at most one record.
 
     Raises:
-        InputRefused: The line is invalid. The message includes its number.
+        InputRefused: A line is invalid. The message includes its number.
     """
-    tally.line_count += 1
-    if line[-1:] == b"\r" and options.carriage_returns is not CarriageReturns.KEPT:
-        if options.carriage_returns is CarriageReturns.REMOVED:
-            line = line[:-1]
-        else:
-            options.notices.say(
-                f"line {tally.line_count} ends with a carriage return (Windows line ending), which is kept in the "
-                "record; use --crlf to remove it"
-            )
-            options.carriage_returns = CarriageReturns.KEPT
-    try:
-        return options.read_record(line)
-    except InputRefused as error:
-        message = f"line {tally.line_count}: {error.message}"
-        raise InputRefused(message, hint=error.hint, line=tally.line_count) from error
+    for line in lines:
+        tally.line_count += 1
+        text = line
+        if line[-1:] == b"\r" and options.carriage_returns is not CarriageReturns.KEPT:
+            if options.carriage_returns is CarriageReturns.REMOVED:
+                text = line[:-1]
+            else:
+                options.notices.say(
+                    f"line {tally.line_count} ends with a carriage return (Windows line ending), which is kept in the "
+                    "record; use --crlf to remove it"
+                )
+                options.carriage_returns = CarriageReturns.KEPT
+        try:
+            record = parse(text)
+        except InputRefused as error:
+            message = f"line {tally.line_count}: {error.message}"
+            raise InputRefused(message, hint=error.hint, line=tally.line_count) from error
+        if record is not None:
+            yield tally.line_count, record
 
 
-def _is_taken(producer: Producer, options: ProduceOptions, record: InputRecord, tally: Tally) -> bool:
+def _is_taken(producer: Producer, options: ProduceOptions, line: int, record: InputRecord, tally: Tally) -> bool:
     """Hand a record to the producer; False when it has no space, and will have some after the oldest outcome."""
     if options.timing.keys() & {"delay_ms", "deliver_at_ms"}:
         record = record._replace(timestamp_ms=None)  # a scheduled record gets its delivery time
     try:
         future = producer.send_nowait(options.topic, *record, **options.timing)
-        tally.pending.append((tally.line_count, future))
+        tally.pending.append((line, future))
     except BufferFull as error:
         if tally.pending:
             return False
-        tally.fail(tally.line_count, error)
+        tally.fail(line, error)
     except LogClusterError as error:
-        tally.fail(tally.line_count, error)
+        tally.fail(line, error)
     tally.sent += 1
     return True
 
@@ -292,7 +342,11 @@ def _report(settings: Settings, options: ProduceOptions, tally: Tally, *, second
         )
     refusal = tally.refusal
     if refusal is not None:
-        # Reported as CommandFailed, like a failed record. The summary above has the acknowledged count.
-        failure = CommandFailed(f"{refusal.message}; records sent before the error: {tally.sent}", hint=refusal.hint)
-        failure.facts |= refusal.facts
-        raise failure
+        raise _failure(refusal, f"records sent before the error: {tally.sent}")
+
+
+def _failure(refusal: InputRefused, outcome: str) -> CommandFailed:
+    """Invalid input is reported as `CommandFailed`, like a failed record."""
+    failure = CommandFailed(f"{refusal.message}; {outcome}", hint=refusal.hint)
+    failure.facts |= refusal.facts
+    return failure

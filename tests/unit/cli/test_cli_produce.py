@@ -148,7 +148,28 @@ def test_utf_16_that_another_program_has_appended_to_is_refused(cluster: FakeClu
     shown = run(data=TEXT.encode("utf-16") + b"odd", folder=tmp_path)
 
     assert shown.exit_code == 1
-    assert "starts as UTF-16 but is invalid" in shown.stderr
+    assert "line 3: the input starts as UTF-16 but is invalid" in shown.stderr
+
+
+@pytest.mark.parametrize("ending", ["\r", "\r\n"])
+def test_json_lines_may_have_any_line_ending(cluster: FakeCluster, tmp_path: Path, ending: str) -> None:
+    data = f'{{"value": "a"}}{ending}{{"value": "ü"}}{ending}'.encode("utf-16")
+
+    assert run("--format", "json", data=data, folder=tmp_path).exit_code == 0
+    assert values(cluster) == [b"a", "ü".encode()]
+
+
+def test_utf_32_is_not_mistaken_for_utf_16(cluster: FakeCluster, tmp_path: Path) -> None:
+    shown = run(data=TEXT.encode("utf-32"), folder=tmp_path)
+
+    assert (shown.exit_code, values(cluster)) == (1, [])
+    assert "iconv -f UTF-32" in shown.stderr
+
+
+@pytest.mark.parametrize("saved_as", ["cp1252", "utf-8-sig", "utf-16"])
+def test_a_named_encoding_applies_unless_there_is_a_mark(cluster: FakeCluster, tmp_path: Path, saved_as: str) -> None:
+    assert run("-K", ":", "--encoding", "cp1252", data=TEXT.encode(saved_as), folder=tmp_path).exit_code == 0
+    assert records(cluster) == EXPECTED
 
 
 def test_notices_are_in_the_summary_when_it_is_json(cluster: FakeCluster, tmp_path: Path) -> None:
@@ -360,7 +381,7 @@ async def test_failure_is_noticed_while_the_input_gives_nothing(
     options = ProduceOptions(
         topic="t",
         path=path if is_named else None,
-        read_record=LineReader(),
+        parser=LineReader(),
         notices=Notices(settings),
         producer={"acks": "all"},
     )
