@@ -1,7 +1,7 @@
 """Parses log positions as users type them: the beginning or end, an offset, the last records, or a time.
 
-`consume --from`, `consume --until` and `group reset --to` share this parser. Times without a zone are local. All parsed
-times are milliseconds since the Unix epoch.
+`consume --from`, `consume --until`, `group reset --to` and `topic delete-records --before` share this parser. Times
+without a zone are local. All parsed times are milliseconds since the Unix epoch.
 """
 
 from __future__ import annotations
@@ -10,13 +10,17 @@ import re
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, time, timedelta
 from enum import StrEnum
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import typer
 
 from logcluster.cli.command import Settings
 from logcluster.cli.output import note
 from logcluster.cli.values import duration_ms
+
+if TYPE_CHECKING:
+    from logcluster.client.admin.group_descriptions import LastRecords
+    from logcluster.client.records import Point
 
 OFFSET_MAX: Final = 2**63 - 1
 TIME_MS_MAX: Final = 253_402_300_799_999
@@ -51,6 +55,20 @@ class Position:
     """The offset, the number of records before the end, or a timestamp in milliseconds."""
     typed: str = field(default="", compare=False)
     """The text that the user typed, for messages."""
+
+    @property
+    def point(self) -> Point | LastRecords:
+        """The position as the admin client takes it."""
+        from logcluster.client.admin.group_descriptions import LastRecords
+        from logcluster.client.records import Timestamp
+
+        if self.kind is PositionKind.BEGINNING:
+            return "earliest"
+        if self.kind is PositionKind.END:
+            return "end"
+        if self.kind is PositionKind.LAST:
+            return LastRecords(self.value)
+        return self.value if self.kind is PositionKind.OFFSET else Timestamp(self.value)
 
     @property
     def looks_like_a_time(self) -> bool:

@@ -14,6 +14,7 @@ from logcluster.client.admin.descriptions import (
     UpgradeFacts,
 )
 from logcluster.client.admin.emptying import EmptiedTopic
+from logcluster.client.admin.group_descriptions import LastRecords
 from logcluster.client.admin.moves import MoveFacts
 from logcluster.client.admin.node_settings import ClusterSettings
 from logcluster.client.admin.rights import AccessKeyFacts, AclDecision, CallerFacts, UserFacts
@@ -300,6 +301,7 @@ class BlockingAdmin(Blocking, of=_Admin):
         topic: str,
         *,
         partitions: Iterable[int] | None = None,
+        before: Point | LastRecords | None = None,
         dry_run: bool = False,
         plan: EmptiedTopic | None = None,
     ) -> EmptiedTopic:
@@ -310,15 +312,21 @@ class BlockingAdmin(Blocking, of=_Admin):
         Args:
             topic: The topic name.
             partitions: The partition numbers. Defaults to all partitions.
+            before: Delete only the records before this offset or time, or all except `LastRecords(n)`. An offset
+                requires `partitions` if the topic has more than one.
             dry_run: Return what would be deleted, without deleting it.
             plan: The result of a dry run. Only its records are deleted, and none that were written since.
 
         Raises:
             InvalidTopic: The topic is internal, or holds the state of the schema registry.
             UnknownTopicOrPartition: The topic or a partition does not exist.
-            InvalidRequest: `plan` is for another topic, even one of the same name, or is combined with `partitions`.
+            InvalidRequest: `plan` is for another topic, even one of the same name, or is combined with `partitions`
+                or `before`.
+            OffsetOutOfRange: `before` is an offset beyond the end of a selected partition.
         """
-        return self._wait(self._target.empty_topic(topic, partitions=partitions, dry_run=dry_run, plan=plan))
+        return self._wait(
+            self._target.empty_topic(topic, partitions=partitions, before=before, dry_run=dry_run, plan=plan)
+        )
 
     def list_offsets(self, topic: str, point: Point = "latest", *, isolation: str = "read_uncommitted") -> list[int]:
         """Return the offset of a position in each partition of a topic, indexed by partition number.

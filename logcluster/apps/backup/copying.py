@@ -246,8 +246,10 @@ class PartitionCopy:
             "--full; or back up the other topics with --topic"
         )
         if (next_offset := error.facts.get("next_offset")) is not None:
-            name = self.leader.topic, self.leader.partition
-            hint += f"; or give up these and all older records with `admin.delete_records({{{name}: {next_offset}}})`"
+            hint += (
+                "; or give up these and all older records with `logcluster topic delete-records "
+                f"{self.leader.topic} --partition {self.leader.partition} --before {next_offset}`"
+            )
         return RemoteDataDamaged(f"cannot back up {error.message}", hint=hint, **error.facts)
 
     def _truncated(self) -> BackupRefused:

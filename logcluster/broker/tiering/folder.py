@@ -19,8 +19,8 @@ _REPLACED_HINT: Final = (
 
 
 def last_resort(partition: TopicPartition, offset: int) -> str:
-    """The call that deletes all records below an offset."""
-    return f"`admin.delete_records({{{tuple(partition)}: {offset}}})`"
+    """The command that deletes all records below an offset."""
+    return f"`logcluster topic delete-records {partition.topic} --partition {partition.partition} --before {offset}`"
 
 
 class LeaderFolder(RemotePartition):

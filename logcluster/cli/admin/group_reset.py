@@ -29,8 +29,7 @@ def reset_point(text: str, *, now_ms: int) -> ResetPoint:
     Raises:
         typer.BadParameter: it is none of these.
     """
-    from logcluster.client.admin.group_descriptions import LastRecords, Shift
-    from logcluster.client.records import Timestamp
+    from logcluster.client.admin.group_descriptions import Shift
 
     if _SHIFT.fullmatch(text.strip()):
         return Shift(int(text))
@@ -38,13 +37,7 @@ def reset_point(text: str, *, now_ms: int) -> ResetPoint:
         found = position(text, now_ms=now_ms)
     except typer.BadParameter as error:
         raise typer.BadParameter(f"--to: {error.message}; or use +N or -N to shift by a number of records") from error
-    if found.kind is PositionKind.BEGINNING:
-        return "beginning"
-    if found.kind is PositionKind.END:
-        return "end"
-    if found.kind is PositionKind.LAST:
-        return LastRecords(found.value)
-    return found.value if found.kind is PositionKind.OFFSET else Timestamp(found.value)
+    return "beginning" if found.kind is PositionKind.BEGINNING else found.point
 
 
 def plain_offset(text: str) -> Position | None:

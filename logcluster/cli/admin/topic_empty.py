@@ -1,4 +1,4 @@
-"""`logcluster topic empty`: shows what a topic would lose and keep, and deletes exactly the records that it showed."""
+"""`topic empty` and `topic delete-records`: show what a topic would lose and keep, and delete exactly that."""
 
 from __future__ import annotations
 
@@ -12,25 +12,36 @@ import typer
 from logcluster.cli.command import CommandFailed, Settings
 from logcluster.cli.connection import client_within
 from logcluster.cli.output import ask, done, note
+from logcluster.cli.positions import position, say_local_day
 from logcluster.client.admin.reset_command import reset_command
+from logcluster.model.errors import OffsetOutOfRange
 from logcluster.overview.group_names import count_text
+from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
     from logcluster.client.admin.emptying import EmptiedTopic
+    from logcluster.client.admin.group_descriptions import LastRecords
+    from logcluster.client.records import Point
 
 EXAMPLE: Final = "logcluster topic empty orders --dry-run\nlogcluster topic empty orders --partition 0 --yes"
+DELETE_RECORDS_EXAMPLE: Final = (
+    "logcluster topic delete-records orders --partition 0 --before 1500 --dry-run\n"
+    "logcluster topic delete-records orders --before -7d"
+)
+
+TopicArgument = Annotated[str, typer.Argument(metavar="NAME", help="Name of the topic.")]
+YesOption = Annotated[bool, typer.Option("-y", "--yes", help="Skip the confirmation prompt.")]
+DryRunOption = Annotated[bool, typer.Option("--dry-run", help="Show what would happen without changing anything.")]
 
 
 async def empty(
     settings: Settings,
-    topic: Annotated[str, typer.Argument(metavar="NAME", help="Name of the topic.")],
+    topic: TopicArgument,
     partitions: Annotated[
         list[int] | None, typer.Option("-p", "--partition", min=0, help="Empty only this partition. Can be repeated.")
     ] = None,
-    yes: Annotated[bool, typer.Option("-y", "--yes", help="Skip the confirmation prompt.")] = False,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Show what would happen without changing anything.")
-    ] = False,
+    yes: YesOption = False,
+    dry_run: DryRunOption = False,
 ) -> None:
     """Delete the records of a topic, and keep the topic.
 
@@ -38,10 +49,65 @@ async def empty(
     you to confirm by typing the name. Records that are written after the count stay, and so do delayed records and
     records from the first open transaction on. Offsets continue where they were.
     """
+    await _delete(settings, topic, partitions, None, yes=yes, dry_run=dry_run)
+
+
+async def delete_records(
+    settings: Settings,
+    topic: TopicArgument,
+    before: Annotated[
+        str,
+        typer.Option(
+            "--before",
+            metavar="POSITION",
+            help="The first record to keep: an offset, end-5 (keeps the last five of each partition), or a time such "
+            "as -7d, today or 2026-11-22T08:00.",
+        ),
+    ],
+    partitions: Annotated[
+        list[int] | None,
+        typer.Option(
+            "-p",
+            "--partition",
+            min=0,
+            help="Delete only from this partition. Can be repeated. An offset requires it, unless there is only one.",
+        ),
+    ] = None,
+    yes: YesOption = False,
+    dry_run: DryRunOption = False,
+) -> None:
+    """Delete the records before an offset or a time.
+
+    The command first shows the offsets that it would delete, and names the groups and queues that have not read them.
+    On a terminal, it then asks you to confirm by typing the name. Records from the first open transaction on stay.
+    """
+    now_ms = SystemClock().now_ms()
+    found = position(before, now_ms=now_ms)
+    say_local_day(settings, "--before", before, now_ms=now_ms)
+    try:
+        await _delete(settings, topic, partitions, found.point, yes=yes, dry_run=dry_run)
+    except OffsetOutOfRange as error:
+        if found.looks_like_a_time:
+            raise OffsetOutOfRange(error.message, hint=found.hint) from error
+        raise
+
+
+async def _delete(
+    settings: Settings,
+    topic: str,
+    partitions: list[int] | None,
+    before: Point | LastRecords | None,
+    *,
+    yes: bool,
+    dry_run: bool,
+) -> None:
     async with client_within(settings) as client:
-        plan = await client.admin.empty_topic(topic, partitions=partitions or None, dry_run=True)
+        plan = await client.admin.empty_topic(topic, partitions=partitions or None, before=before, dry_run=True)
     if not settings.is_json:
-        for line in consequences(plan):
+        for one in plan.partitions:
+            if before is not None and one.record_count:
+                note(f"partition {one.partition}: offsets {one.start_offset} to {one.before_offset - 1}")
+        for line in consequences(plan, is_partial=before is not None):
             note(line)
     amount = f"{'up to ' if plan.is_compacted and plan.record_count else ''}{count_text(plan.record_count, 'record')}"
     what = f"{amount} of {topic}"
@@ -61,32 +127,40 @@ async def empty(
         "partitions": [{**asdict(one), "record_count": one.record_count} for one in plan.partitions],
         "compacted": plan.is_compacted,
         "groups": plan.groups,
+        "uncommitted_groups": None if plan.groups is None else list(plan.uncommitted_groups),
         "queues": plan.queues,
         "delayed_count": plan.delayed_count,
     }
     done(settings, facts, f"{'would delete' if dry_run else 'deleted'} {what}")
 
 
-def consequences(plan: EmptiedTopic) -> Iterator[str]:
+def consequences(plan: EmptiedTopic, *, is_partial: bool = False) -> Iterator[str]:
     """Yield a line for everything that the deletion affects or leaves."""
     if plan.record_count:
         if plan.is_compacted:
-            yield "warning: the topic is compacted; the latest value of every key is deleted, without tombstones"
+            keys = "every key that has no later record" if is_partial else "every key"
+            yield f"warning: the topic is compacted; the latest value of {keys} is deleted, without tombstones"
         for group, numbers in plan.visible_groups.items():
             command = reset_command(group, [(plan.topic, number) for number in numbers])
             yield (
                 f"warning: group {group} has not read all of these records, and its consumers may fail with "
                 f"OffsetOutOfRange; afterwards, stop them and run {command}"
             )
+        for group, numbers in plan.uncommitted_groups.items():
+            yield (
+                f"warning: group {group} may not have read these records; it has no committed offset in "
+                f"partition{'s' if len(numbers) > 1 else ''} {', '.join(map(str, numbers))}"
+            )
         for group in plan.visible_queues:
-            yield f"warning: the queue of {group} loses its unfinished records; they do not become dead letters"
+            lost = "those of these records that it has not finished" if is_partial else "its unfinished records"
+            yield f"warning: the queue of {group} loses {lost}; they do not become dead letters"
     for one in plan.partitions:
         if one.kept_count:
             yield (
                 f"note: partition {one.partition} keeps {count_text(one.kept_count, 'record')} from offset "
                 f"{one.before_offset} on, where an open transaction starts; see `logcluster txn ls`"
             )
-    if plan.delayed_count:
+    if plan.delayed_count and not is_partial:
         yield (
             f"note: {count_text(plan.delayed_count, 'delayed record')} will still be delivered; see "
             f"`logcluster schedule ls {plan.topic}`"

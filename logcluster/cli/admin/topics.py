@@ -205,6 +205,7 @@ async def alter(
 
 
 command(topics, "empty", example=topic_empty.EXAMPLE)(topic_empty.empty)
+command(topics, "delete-records", example=topic_empty.DELETE_RECORDS_EXAMPLE)(topic_empty.delete_records)
 
 
 @command(topics, "delete", example="logcluster topic delete orders --yes")

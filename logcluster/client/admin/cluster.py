@@ -33,6 +33,7 @@ from logcluster.client.admin.descriptions import (
     upgrade_facts,
 )
 from logcluster.client.admin.emptying import EmptiedTopic
+from logcluster.client.admin.group_descriptions import LastRecords
 from logcluster.client.admin.groups import GroupAdmin
 from logcluster.client.admin.moves import MoveFacts
 from logcluster.client.admin.mqtt import MqttAdmin
@@ -361,6 +362,7 @@ class Admin:
         topic: str,
         *,
         partitions: Iterable[int] | None = None,
+        before: Point | LastRecords | None = None,
         dry_run: bool = False,
         plan: EmptiedTopic | None = None,
     ) -> EmptiedTopic:
@@ -371,17 +373,21 @@ class Admin:
         Args:
             topic: The topic name.
             partitions: The partition numbers. Defaults to all partitions.
+            before: Delete only the records before this offset or time, or all except `LastRecords(n)`. An offset
+                requires `partitions` if the topic has more than one.
             dry_run: Return what would be deleted, without deleting it.
             plan: The result of a dry run. Only its records are deleted, and none that were written since.
 
         Raises:
             InvalidTopic: The topic is internal, or holds the state of the schema registry.
             UnknownTopicOrPartition: The topic or a partition does not exist.
-            InvalidRequest: `plan` is for another topic, even one of the same name, or is combined with `partitions`.
+            InvalidRequest: `plan` is for another topic, even one of the same name, or is combined with `partitions`
+                or `before`.
+            OffsetOutOfRange: `before` is an offset beyond the end of a selected partition.
         """
         survey_ms = self._context.options.request_timeout_ms // 2
         return await emptying.empty_topic(
-            self, topic, partitions=partitions, dry_run=dry_run, plan=plan, survey_ms=survey_ms
+            self, topic, partitions=partitions, before=before, dry_run=dry_run, plan=plan, survey_ms=survey_ms
         )
 
     async def list_offsets(

@@ -1,4 +1,4 @@
-"""`consume --group --until` and `topic empty` against a real broker."""
+"""`consume --group --until`, `topic empty` and `topic delete-records` against a real broker."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import json
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import islice
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -148,6 +149,78 @@ def test_emptying_deletes_no_more_than_it_showed(scene: Scene, monkeypatch: pyte
     monkeypatch.setattr(topic_empty, "ask", write_meanwhile)
     scene.lines("topic empty NAME")
     assert scene.lines("consume NAME --until end") == ["new"]
+
+
+def test_records_are_deleted_up_to_an_offset_after_a_confirmation(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name = scene.name
+    scene.fill(5)
+    scene.fill(5, partition=1)
+    for group, offsets in {"slow": {(name, 0): 2}, "past": {(name, 0): 3}, "elsewhere": {(name, 1): 1}}.items():
+        scene.admin.groups.alter_offsets(group, offsets)
+    line = "topic delete-records NAME -p 0 --before 3"
+
+    preview = json.loads(scene.run(f"{line} --dry-run -o json").stdout)
+    assert (preview["record_count"], preview["groups"], preview["uncommitted_groups"]) == (3, ["slow"], ["elsewhere"])
+    monkeypatch.setattr(_NamedTextIOWrapper, "isatty", lambda _: True)
+    refused = scene.run(line, input="no\n")
+    assert refused.exit_code == 1 and scene.admin.list_offsets(name, "earliest") == [0, 0, 0]
+    for part in ("partition 0: offsets 0 to 2", "group slow has not read", "group elsewhere may not have read"):
+        assert part in refused.stderr
+    assert scene.run(line, input=f"{name}\n").exit_code == 0
+    assert scene.admin.list_offsets(name, "earliest") == [3, 0, 0]
+    assert scene.lines(line) == [f"deleted 0 records of {name} (partition 0)"]
+
+
+def test_records_are_deleted_up_to_a_time_or_a_count(scene: Scene) -> None:
+    scene.admin.alter_topic(scene.name, {"retention.ms": "-1"})
+    with scene.client.producer() as producer:
+        for partition, seconds in [(0, 1), (0, 2), (0, 3), (0, 4), (1, 1), (2, 5)]:
+            producer.send(scene.name, b"", partition=partition, timestamp_ms=1_700_000_000_000 + seconds * 1000)
+
+    scene.lines("topic delete-records NAME --before @1700000002")
+    assert scene.admin.list_offsets(scene.name, "earliest") == [1, 1, 0]
+    scene.lines("topic delete-records NAME --before end-2")
+    assert scene.admin.list_offsets(scene.name, "earliest") == [2, 1, 0]
+
+
+def test_a_doubtful_offset_deletes_nothing(scene: Scene) -> None:
+    scene.fill(5)
+    for arguments, message in [
+        ("--before 2", "has its own offsets"),
+        ("--before 2 -p 0 -p 1", "offset 2 is beyond the end"),
+        ("--before 1700000000 -p 0", "did you mean `@1700000000`"),
+    ]:
+        shown = scene.run(f"topic delete-records NAME {arguments}")
+        assert shown.exit_code != 0 and message in shown.stderr
+    with pytest.raises(logcluster.InvalidRequest, match="shift"):
+        scene.admin.empty_topic(scene.name, partitions=[0], before=logcluster.Shift(2))
+    assert scene.admin.list_offsets(scene.name, "earliest") == [0, 0, 0]
+
+
+def test_a_deletion_stops_at_an_open_transaction_only_if_it_reaches_it(scene: Scene) -> None:
+    scene.fill(2)
+    with scene.client.producer(transactional_id=scene.name) as producer, producer.transaction() as transaction:
+        transaction.send(scene.name, b"open", partition=0)
+        plans = [scene.admin.empty_topic(scene.name, partitions=[0], before=offset) for offset in (1, 3)]
+
+    assert [(plan.partitions[0].before_offset, plan.partitions[0].kept_count) for plan in plans] == [(1, 0), (2, 1)]
+
+
+def test_only_queues_that_lose_records_are_named(scene: Scene) -> None:
+    scene.fill(5)
+    for group, count in [("behind", 1), ("ahead", 4), ("retrying", 4)]:
+        with scene.client.queue(scene.name, group=group) as queue:
+            for job in islice(queue, count):
+                if (group, job.offset) == ("retrying", 0):
+                    job.nack(delay_ms=3_600_000)
+                else:
+                    job.ack()
+
+    preview = json.loads(scene.run("topic delete-records NAME -p 0 --before 3 --dry-run -o json").stdout)
+
+    assert preview["queues"] == ["behind", "retrying"]
 
 
 def test_a_plan_is_for_one_topic_only(scene: Scene) -> None:

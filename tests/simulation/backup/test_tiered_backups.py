@@ -50,7 +50,7 @@ def test_backups_say_what_to_do_about_a_lost_segment(tmp_path, monkeypatch):
         del cluster.bucket.objects[cluster.segment_at(3)]
         with pytest.raises(RemoteDataDamaged, match=r"^cannot back up t-0: offsets 3 to 5 ") as raised:
             await create_backup(client, folder(tmp_path), full=True)
-        assert "without --full" in raised.value.hint and "delete_records({('t', 0): 6})" in raised.value.hint
+        assert "without --full" in raised.value.hint and "t --partition 0 --before 6`" in raised.value.hint
 
         (warning,) = (await create_backup(client, folder(tmp_path))).warnings
         assert warning.startswith("t-0: offsets 3 to 5 ") and "--topic t=NEW_NAME" in warning

@@ -47,7 +47,7 @@ def test_a_first_upload_waits_for_the_store_that_has_the_other_objects(way_out):
         await start_refused_topic(cluster)
         assert cluster.objects() == [stray]
         (problem,) = await cluster.problems()
-        assert "old-0" in problem.message and "delete_records({('old', 0): 9})" in problem.hint
+        assert "old-0" in problem.message and "delete-records old --partition 0 --before 9" in problem.hint
         if way_out == "bring back":
             cluster.bucket.objects.update(real)
         elif way_out == "empty":

@@ -38,7 +38,7 @@ def test_an_unreadable_listing_is_reported_once_with_its_offsets_and_a_way_out(
         (warning,) = (one for one in node.node.component_warnings() if one.check.startswith("tiering-"))
         for report in (error, problem, warning):
             assert f"offsets {first} to {after - 1} " in report.message
-            assert f"admin.delete_records({{('t', 0): {after}}})" in report.hint
+            assert f"delete-records t --partition 0 --before {after}`" in report.hint
         assert ("uploads have stopped" in problem.message) == stops_uploads
 
         await cluster.client.admin.delete_records({("t", 0): after})
