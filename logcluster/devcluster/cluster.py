@@ -289,7 +289,10 @@ class NodeProcesses:
                 if has_exited:
                     raise self._exited(node_id)
                 left_ms = max(1, deadline_ms - self._clock.monotonic_ms())
-                last[node_id] = await self.probe(node_id, timeout_ms=min(PROBE_TIMEOUT_MS, left_ms))
+                found = await self.probe(node_id, timeout_ms=min(PROBE_TIMEOUT_MS, left_ms))
+                # A probe that the deadline has cut short says nothing about the node.
+                if found.is_ready or found.facts or left_ms >= PROBE_TIMEOUT_MS or node_id not in last:
+                    last[node_id] = found
                 if last[node_id].is_ready or (not needs_votes and last[node_id].awaited_voter_change):
                     ready[node_id] = last[node_id]
                     if on_ready is not None:

@@ -12,6 +12,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,6 +20,7 @@ from logcluster.cli.command import Settings
 from logcluster.cli.connection import bootstrap_of
 from logcluster.devcluster.cluster import NodeProcesses
 from logcluster.devcluster.layout import dev_ports, free_ports, plan_nodes
+from logcluster.devcluster.probe import Readiness
 from logcluster.devcluster.processes import (
     ProcessIdentity,
     ProcessState,
@@ -29,7 +31,7 @@ from logcluster.devcluster.processes import (
     state_of,
 )
 from logcluster.devcluster.state import DevCluster, locked, running_with
-from logcluster.model.errors import InvalidRequest, NotFound
+from logcluster.model.errors import InvalidRequest, NotFound, RequestTimedOut
 
 
 @pytest.fixture
@@ -268,3 +270,29 @@ async def test_a_node_with_a_certificate_has_an_amqps_url(noted: DevCluster, tmp
     assert DevCluster.load(tmp_path).processes.amqp_urls == [f"amqps://127.0.0.1:{noted.plans[0].ports.amqp}"]
     assert DevCluster.load(tmp_path).processes.mqtt_urls == [f"mqtts://127.0.0.1:{noted.plans[0].ports.grpc + 5}"]
     assert DevCluster.load(tmp_path).processes.sqs_urls == [f"https://127.0.0.1:{noted.plans[0].ports.grpc + 6}"]
+
+
+@pytest.mark.parametrize(("is_silent", "reason"), [(False, "a follower is out of sync"), (True, "no response")])
+async def test_a_timeout_reports_the_last_reasons_that_a_broker_gave(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_silent: bool, reason: str
+) -> None:
+    clock = SimpleNamespace(now_ms=0)
+    clock.monotonic_ms = lambda: clock.now_ms
+
+    async def sleep_ms(span_ms: int) -> None:
+        clock.now_ms += span_ms
+
+    async def probe(node_id: int, *, timeout_ms: int) -> Readiness:
+        is_answered = timeout_ms > 200 and not is_silent
+        await sleep_ms(200 if is_answered else timeout_ms)
+        return Readiness(False, {"reasons": ["a follower is out of sync"]} if is_answered else {})
+
+    clock.sleep_ms = sleep_ms
+    processes = NodeProcesses(plan_nodes(tmp_path, dev_ports(7070, 3)), clock=clock)
+    monkeypatch.setattr(processes, "probe", probe)
+    monkeypatch.setattr(processes, "state", lambda node_id: ProcessState.RUNNING)
+
+    with pytest.raises(RequestTimedOut) as raised:
+        await processes.wait_ready(timeout_ms=5_000)
+
+    assert raised.value.message.count(reason) == 3
