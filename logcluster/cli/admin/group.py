@@ -258,7 +258,7 @@ async def reset(
             raise CommandFailed("nothing was changed", exit_code=ExitCode.FAILED)
         # A new client, so that the time at the prompt does not count against --timeout.
         async with client_within(settings) as client, naming_other_kind(client, group):
-            changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=False)
+            await client.admin.groups.apply_reset(group, changes)
     _print_changes(settings, group, changes, dry_run=dry_run)
 
 

@@ -412,17 +412,18 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(group_commands, "sys", SimpleNamespace(stdin=SimpleNamespace(isatty=lambda: True)))
 
 
-@pytest.mark.parametrize(("said", "exit_code", "dry_runs"), [("y\n", 0, [True, False]), ("n\n", 1, [True])])
-def test_reset_on_a_terminal_shows_the_change_and_asks(
-    groups: FakeGroups, monkeypatch: pytest.MonkeyPatch, said: str, exit_code: int, dry_runs: list[bool]
+@pytest.mark.parametrize(("said", "exit_code"), [("y\n", 0), ("n\n", 1)])
+def test_reset_on_a_terminal_applies_exactly_the_change_that_it_showed(
+    groups: FakeGroups, monkeypatch: pytest.MonkeyPatch, said: str, exit_code: int
 ) -> None:
     terminal(monkeypatch)
-    groups.answers["reset"] = [[change(0, 40, 0)], [change(0, 40, 0)]]
+    groups.answers |= {"reset": [[change(0, 40, 0)], [change(0, 40, 7)]], "apply_reset": [None]}
 
     shown = CliRunner().invoke(app, ["group", "reset", "billing", "--to", "beginning"], input=said)
 
     assert shown.exit_code == exit_code
-    assert [options["dry_run"] for _, _, options in groups.calls] == dry_runs
+    assert groups.calls[0][2]["dry_run"]
+    assert groups.calls[1:] == ([] if exit_code else [("apply_reset", ("billing", [change(0, 40, 0)]), {})])
     assert ("nothing was changed" in shown.stderr) == (exit_code == 1)
 
 
@@ -446,7 +447,8 @@ def test_interrupt_where_a_reset_asks_ends_it_at_once(groups: FakeGroups, monkey
 
 def test_time_to_think_about_a_reset_does_not_count(groups: FakeGroups, monkeypatch: pytest.MonkeyPatch) -> None:
     terminal(monkeypatch)
-    groups.answers["reset"] = [[change(0, 40, 0)], [change(0, 40, 0)]]
+    groups.answers["reset"] = [[change(0, 40, 0)]]
+    groups.answers["apply_reset"] = [None]
     blocks: list[str] = []
 
     @asynccontextmanager
