@@ -516,8 +516,12 @@ def _print_error(settings: Settings, error: LogClusterError) -> None:
         echo_json(document, err=True)
         return
     is_own = isinstance(error, CommandFailed)
-    # A wait that has timed out leaves no request in doubt.
-    is_request = not is_own and not isinstance(error, BackupStoreFailed) and "waiting_for" not in error.facts
+    # Neither a wait that has timed out nor a node that had to stop leaves a request in doubt.
+    is_request = (
+        not is_own
+        and not isinstance(error, BackupStoreFailed)
+        and error.facts.keys().isdisjoint({"waiting_for", "stopped_node_id"})
+    )
     echo_error(
         message if is_own else f"{message} ({type(error).__name__}, code {error.code})",
         remark="it is not known whether the request was applied" if is_request and not error.definite else "",

@@ -96,10 +96,15 @@ def run(node: NodeConfig, options: ServeOptions, sources: Mapping[str, str] | No
         return supervise(node, options.config, options.overrides)
     from logcluster.cli.serve.node_watcher import reporting
     from logcluster.cli.serve.systemd import Notifier
+    from logcluster.model.errors import LogClusterError
     from logcluster.node.program import run as run_node
     from logcluster.runtime.clock import SystemClock
 
-    return run_node(node, sources, partial(reporting, Notifier(os.environ, SystemClock())))
+    try:
+        return run_node(node, sources, partial(reporting, Notifier(os.environ, SystemClock())))
+    except LogClusterError as error:
+        error.facts["stopped_node_id"] = node.node.id
+        raise
 
 
 def stop_with_parent() -> bool:

@@ -13,7 +13,7 @@ from logcluster.cli.app import app
 from logcluster.cli.serve import commands
 from logcluster.cli.serve.fast_start import ServeOptions, prepare, read_plain
 from logcluster.config import Examined
-from logcluster.model.errors import InvalidConfig
+from logcluster.model.errors import InvalidConfig, StorageFailure
 
 BASE = ("cluster.id=c", "node.id=0", 'quorum.voters=["0@127.0.0.1:7071"]', "data.dir=/d")
 
@@ -123,3 +123,15 @@ print(sorted({{"typer", "pydantic", "rich", "pygments", "kafka"}} & sys.modules.
 """
     finished = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert finished.stdout == "[]\n"
+
+
+def test_a_node_that_cannot_start_reports_no_request_in_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> int:
+        raise StorageFailure("no space left on device")
+
+    monkeypatch.setattr("logcluster.node.program.run", fail)
+
+    shown = typer.testing.CliRunner().invoke(app, ["serve", *(f"--set={one}" for one in BASE)])
+
+    assert shown.exit_code != 0 and "no space left on device" in shown.stderr
+    assert "request" not in shown.stderr
