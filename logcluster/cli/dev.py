@@ -205,8 +205,11 @@ async def add(
     for row in rows:
         in_rack = f"  rack {row['rack']}" if row["rack"] else ""
         echo(f"added {_broker_line(row)}{in_rack}")
+    for line in listener_lines(cluster):
+        echo(f"  {line}")
     if not gateway:
         echo(f"  next, move replicas there: {_hint_prefix(cluster)}logcluster cluster rebalance --wait")
+        echo("  (with balance.on_new_broker=true, that starts by itself)")
 
 
 def _addresses(cluster: DevCluster) -> dict[str, object]:

@@ -85,7 +85,7 @@ class Route:
             self._metadata.request_refresh()
             raise UnknownTopicOrPartition(
                 f"topic {self.topic!r} has partitions 0 to {self.partition_count - 1}, not {partition}",
-                hint="choose an existing partition, or omit `partition`",
+                hint="choose an existing partition, or omit `partition`; if it was just added, send the record again",
                 topic=self.topic,
                 partition=partition,
             )
