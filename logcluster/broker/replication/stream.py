@@ -42,6 +42,7 @@ from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
+from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 from logcluster.runtime.loop_budget import in_turns
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
@@ -63,7 +64,9 @@ CREDIT_BYTES: Final = 16 * MIB
 RECONNECT_MS_MAX: Final = 500
 RESUBSCRIBE_MS: Final = 50
 FULL_PAUSE_MS: Final = 1_000
-"""Before a partition whose batches found no room, or that refuses to truncate, is subscribed again."""
+"""Before resubscribing a partition whose batches found no room or were refused twice, or that refuses to truncate."""
+REFUSAL_LOG_INTERVAL_MS: Final = 60_000
+REFUSALS_PER_INTERVAL_MAX: Final = 100
 PARTITIONS_PER_TURN: Final = 100
 """Of a message of the leader, and of subscriptions in one to it."""
 NEW_LOGS_PER_MESSAGE: Final = 4
@@ -164,6 +167,7 @@ class ReplicaStream:
         """A message of the leader is dealt with in several turns."""
         self._waiter: asyncio.Future[None] | None = None
         self._retry_timers: dict[Following, asyncio.TimerHandle] = {}
+        self._refusals = KeyedLogRateLimit(clock, REFUSAL_LOG_INTERVAL_MS, per_interval_max=REFUSALS_PER_INTERVAL_MAX)
 
     @property
     def partition_count(self) -> int:
@@ -506,15 +510,18 @@ class ReplicaStream:
             self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
             return
         probe("replication.follower.refused_batches")
-        log.warning(
-            "replicated_batches_refused",
-            partition=str(following.replica.topic_partition),
-            leader_id=self.leader_id,
-            leader_epoch=following.leader_epoch,
-            error=error.message,
-        )
-        if following.replica.log.failure is None:
-            self._subscribe_later(following)
+        replica = following.replica
+        is_new = self._refusals.is_due((replica.topic_partition, following.leader_epoch, replica.log.log_end_offset))
+        if is_new or replica.log.failure is not None:
+            log.warning(
+                "replicated_batches_refused",
+                partition=str(replica.topic_partition),
+                leader_id=self.leader_id,
+                leader_epoch=following.leader_epoch,
+                error=error.message,
+            )
+        if replica.log.failure is None:
+            self._subscribe_later(following, delay_ms=RESUBSCRIBE_MS if is_new else FULL_PAUSE_MS)
 
     def _on_end(self, subscription: _Subscription, data: pb.PartitionData) -> None:
         """The leader ended the subscription: cut as told, then ask again."""
