@@ -10,10 +10,18 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable
-from typing import Any, Self
+from typing import Any, Final, Self, cast
 
 from logcluster.rpc.grpc_certificate import TICKET_LIFETIME_MS
+from logcluster.rpc.tls import handshake_failure
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
+
+FAILURE_LOG_INTERVAL_MS: Final = 60_000
+FAILURES_PER_INTERVAL_MAX: Final = 10
+
+log = get_logger("tls")
 
 
 def empty_server_context() -> ssl.SSLContext:
@@ -23,6 +31,23 @@ def empty_server_context() -> ssl.SSLContext:
     context.num_tickets = 0
     context.options |= ssl.OP_NO_TICKET
     return context
+
+
+class _Connection(ssl.SSLObject):
+    """Logs a failed handshake, which an event loop's server discards before any protocol sees the connection."""
+
+    failures: KeyedLogRateLimit
+
+    def do_handshake(self) -> None:
+        try:
+            super().do_handshake()
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError, ssl.SSLEOFError):
+            raise  # it continues, or the peer has left, as port checks do
+        except ssl.SSLError as error:
+            cause = handshake_failure(error)
+            if self.failures.is_due(cause):
+                log.warning("tls_handshake_failed", cause=cause, suppressed=self.failures.take_untold())
+            raise
 
 
 class ListenerContext(ssl.SSLContext):
@@ -40,17 +65,21 @@ class ListenerContext(ssl.SSLContext):
         self.verify_mode = verify_mode
         self._current = current
         self._clock = clock
+        self._failures = KeyedLogRateLimit(clock, FAILURE_LOG_INTERVAL_MS, per_interval_max=FAILURES_PER_INTERVAL_MAX)
         self._forget_sessions()
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
         if self._served is not self._current() or self._clock.monotonic_ms() >= self._forget_at_ms:
             self._forget_sessions()
-        return self._accepting.wrap_bio(*args, **options)
+        connection = cast("_Connection", self._accepting.wrap_bio(*args, **options))
+        connection.failures = self._failures
+        return connection
 
     def _forget_sessions(self) -> None:
         self._served = self._current()
         self._forget_at_ms = self._clock.monotonic_ms() + TICKET_LIFETIME_MS
         self._accepting = empty_server_context()
+        self._accepting.sslobject_class = _Connection
         self._accepting.verify_mode = self.verify_mode
         self._accepting.sni_callback = self._serve_current
 

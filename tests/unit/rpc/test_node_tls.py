@@ -386,6 +386,23 @@ async def test_failed_handshakes_leave_no_connection_behind(folder: Folder) -> N
     await server.stop(0)
 
 
+async def test_each_cause_of_failed_handshakes_is_logged_once(folder: Folder, authority, other, caplog) -> None:
+    server = LaneServer(clock=SystemClock(), ssl=node_tls(folder, client_auth="required").server_context)
+    port = await server.start("localhost", 0)
+    stranger = ssl.create_default_context(cafile=folder.ca_file)
+    other.issue_cert("stranger").configure_cert(stranger)
+    for context in [None, stranger] * 2:
+        with contextlib.suppress(OSError):
+            reader, writer = await asyncio.open_connection("localhost", port, ssl=context)
+            with contextlib.closing(writer):
+                writer.write(b"\x93LCLANE and no TLS at all")
+                await reader.read()
+    await server.stop(0)
+
+    assert caplog.text.count("tls_handshake_failed") == 2
+    assert "does not use TLS" in caplog.text and "not signed by a trusted CA" in caplog.text
+
+
 async def test_a_closed_channel_leaves_no_socket_to_a_loop_that_ends(folder: Folder) -> None:
     clock = SystemClock()
     server = LaneServer(clock=clock, ssl=node_tls(folder).server_context)
