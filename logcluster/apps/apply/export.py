@@ -17,6 +17,7 @@ from logcluster.apps.apply.spec import OPERATIONAL_KEYS, Kind, State
 from logcluster.apps.routing.entries import declarable
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
+from logcluster.core.metadata.named_queues import is_fixed_key
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import InvalidRequest
@@ -53,7 +54,8 @@ def export_document(state: State) -> Document:
             group: config
             for group in state.queues
             if not is_queue_group(group, state) and (config := _settings(state.queues[group], GROUP_CONFIG_KEYS))
-        },
+        }
+        | _queue_groups(state),
     }
     if hosts := _amqp(declarable(state.amqp)):
         sections[Kind.AMQP] = hosts
@@ -97,6 +99,16 @@ def _queue_topics(state: State) -> Document:
         for name in sorted(queues)
         if (config := _settings(adjusted_settings(queues[name], state.topic_configs[name]), CONFIG_KEYS))
     }
+
+
+def _queue_groups(state: State) -> Document:
+    """The groups of AMQP queues, with the settings that do not follow from their declaration."""
+    found = {}
+    for name in sorted(queue.topic for queue in declarable(state.amqp).queues):
+        chosen = {key: text for key, text in state.queues.get(name, {}).items() if not is_fixed_key(name, key)}
+        if config := _settings(chosen, GROUP_CONFIG_KEYS):
+            found[name] = config
+    return found
 
 
 def _settings(config: Mapping[str, str], keys: Mapping[str, ConfigKey]) -> Document:

@@ -30,7 +30,7 @@ async def read_everything(admin: Admin) -> State:
     state = await _read_lists(admin, set(Kind))
     await _read_amqp(admin, state, with_bindings=True)
     await _read_topic_configs(admin, state, state.topics)
-    await _read_queues(admin, state, ())
+    await _read_queues(admin, state, state.amqp_topics)
     return state
 
 

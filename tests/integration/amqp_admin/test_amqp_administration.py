@@ -196,11 +196,13 @@ def test_apply_declares_and_prunes(cluster):
 def test_apply_creates_a_queue_with_the_settings_of_its_topic_and_exports_them(cluster):
     text = """
     topics: {amqp.kept: {config: {queue.delete.finished: false, retention.ms: 7d}}}
+    queues: {amqp.kept: {queue.record.lock.duration.ms: 90s}}
     amqp: {/: {queues: {kept: {arguments: {x-max-length: 9}}, plain: }}}
     """
     run("apply -f -", typed=text)
     settings = {"queue.delete.finished": False, "retention.ms": 604_800_000}
     assert facts("apply --export")["topics"] == {"amqp.kept": {"config": settings}}
+    assert facts("apply --export")["queues"] == {"amqp.kept": {"queue.record.lock.duration.ms": 90_000}}
     for unchanged in (text, run("apply --export").stdout):
         assert "no changes" in run("apply -f - --prune", typed=unchanged).stdout
     with channel_of(cluster) as channel:

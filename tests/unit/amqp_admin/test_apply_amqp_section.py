@@ -73,6 +73,16 @@ def test_an_export_plans_no_change(file_format):
     assert len(steps(text, State(CALLER))) == 6
 
 
+def test_an_export_keeps_what_an_operator_has_set_on_the_group_of_a_queue():
+    state = cluster()
+    state.queues["amqp.jobs"] |= {"queue.record.lock.duration.ms": "90000", "queue.paused": "true"}
+
+    document = export_document(state)
+
+    assert document["queues"] == {"amqp.jobs": {"queue.record.lock.duration.ms": 90_000}}
+    assert steps(json.dumps(document), state) == []
+
+
 @pytest.mark.parametrize("evidence", ["catalog", "settings"])
 def test_topics_and_groups_of_queues_are_never_pruned(evidence):
     state = cluster()
