@@ -9,7 +9,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from logcluster.core.mqtt.descriptions import MqttSession, MqttSubscription, RetainedMessage, SessionState
-from logcluster.wire.gen.logcluster.v1 import mqtt_pb2 as pb
+from logcluster.wire.gen.logcluster.v1 import mqtt_pb2 as pb, record_pb2
 
 STATE_NUMBERS: Final[Mapping[SessionState, pb.MqttSessionState.ValueType]] = {
     "connected": pb.MQTT_SESSION_STATE_CONNECTED,
@@ -40,11 +40,15 @@ def session_from_proto(message: pb.MqttSessionDescription) -> MqttSession:
 
 
 def retained_to_proto(message: RetainedMessage) -> pb.RetainedMessageDescription:
-    return pb.RetainedMessageDescription(**_values_of(message))
+    values = _values_of(message)
+    values["headers"] = [record_pb2.Header(key=name, value=value) for name, value in message.headers]
+    return pb.RetainedMessageDescription(**values)
 
 
 def retained_from_proto(message: pb.RetainedMessageDescription) -> RetainedMessage:
-    return RetainedMessage(**_values_in(message, RetainedMessage))
+    values = _values_in(message, RetainedMessage)
+    values["headers"] = tuple((header.key, header.value) for header in message.headers)
+    return RetainedMessage(**values)
 
 
 def _values_of(description: object) -> dict[str, Any]:

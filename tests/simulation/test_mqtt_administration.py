@@ -187,6 +187,20 @@ def test_retained_messages_are_paged_and_deleted_through_the_log(monkeypatch):
     administer(script)
 
 
+def test_retained_messages_have_their_properties_which_count_against_the_page(monkeypatch):
+    async def script(cluster, admin):
+        device = await cluster.connect("d")
+        user = (("note", "x" * 2_000), ("dlq.note", "1"))
+        for topic in ("a", "b"):
+            await device.publish(topic, b"x", retain=True, properties=Properties(content_type="text/csv", user=user))
+        monkeypatch.setattr(mqtt_admin, "PAGE_BYTES", 2_000)
+        (message,) = (await admin.mqtt.retained()).messages
+        found = message.properties
+        assert (found.topic, found.retain, found.content_type, found.user_properties) == ("a", True, "text/csv", user)
+
+    administer(script)
+
+
 def test_retained_messages_follow_the_acls_and_a_claimed_client_id_grants_nothing():
     async def script(cluster, admin):
         device = await cluster.connect("d")

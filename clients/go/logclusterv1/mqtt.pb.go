@@ -839,7 +839,9 @@ type RetainedMessageDescription struct {
 	// Of the whole payload.
 	SizeBytes int64 `protobuf:"varint,4,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	// Unix time in milliseconds.
-	ExpiresMs     *int64 `protobuf:"varint,5,opt,name=expires_ms,json=expiresMs,proto3,oneof" json:"expires_ms,omitempty"`
+	ExpiresMs *int64 `protobuf:"varint,5,opt,name=expires_ms,json=expiresMs,proto3,oneof" json:"expires_ms,omitempty"`
+	// The MQTT 5 properties other than the expiry interval, as the headers of a record have them.
+	Headers       []*Header `protobuf:"bytes,6,rep,name=headers,proto3" json:"headers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -907,6 +909,13 @@ func (x *RetainedMessageDescription) GetExpiresMs() int64 {
 		return *x.ExpiresMs
 	}
 	return 0
+}
+
+func (x *RetainedMessageDescription) GetHeaders() []*Header {
+	if x != nil {
+		return x.Headers
+	}
+	return nil
 }
 
 type ListRetainedMessagesResponse struct {
@@ -1047,7 +1056,7 @@ var File_logcluster_v1_mqtt_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_mqtt_proto_rawDesc = "" +
 	"\n" +
-	"\x18logcluster/v1/mqtt.proto\x12\rlogcluster.v1\"9\n" +
+	"\x18logcluster/v1/mqtt.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/record.proto\"9\n" +
 	"\x15FindMqttShardsRequest\x12\x17\n" +
 	"\x04name\x18\x01 \x01(\tH\x00R\x04name\x88\x01\x01B\a\n" +
 	"\x05_name\"Y\n" +
@@ -1110,7 +1119,7 @@ const file_logcluster_v1_mqtt_proto_rawDesc = "" +
 	"\ftopic_filter\x18\x01 \x01(\tR\vtopicFilter\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12*\n" +
-	"\x11payload_bytes_max\x18\x04 \x01(\x05R\x0fpayloadBytesMax\"\xb0\x01\n" +
+	"\x11payload_bytes_max\x18\x04 \x01(\x05R\x0fpayloadBytesMax\"\xe1\x01\n" +
 	"\x1aRetainedMessageDescription\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x10\n" +
 	"\x03qos\x18\x02 \x01(\x05R\x03qos\x12\x18\n" +
@@ -1118,7 +1127,8 @@ const file_logcluster_v1_mqtt_proto_rawDesc = "" +
 	"\n" +
 	"size_bytes\x18\x04 \x01(\x03R\tsizeBytes\x12\"\n" +
 	"\n" +
-	"expires_ms\x18\x05 \x01(\x03H\x00R\texpiresMs\x88\x01\x01B\r\n" +
+	"expires_ms\x18\x05 \x01(\x03H\x00R\texpiresMs\x88\x01\x01\x12/\n" +
+	"\aheaders\x18\x06 \x03(\v2\x15.logcluster.v1.HeaderR\aheadersB\r\n" +
 	"\v_expires_ms\"\x80\x01\n" +
 	"\x1cListRetainedMessagesResponse\x12E\n" +
 	"\bmessages\x18\x01 \x03(\v2).logcluster.v1.RetainedMessageDescriptionR\bmessages\x12\x19\n" +
@@ -1172,6 +1182,7 @@ var file_logcluster_v1_mqtt_proto_goTypes = []any{
 	(*ListRetainedMessagesResponse)(nil),   // 14: logcluster.v1.ListRetainedMessagesResponse
 	(*DeleteRetainedMessagesRequest)(nil),  // 15: logcluster.v1.DeleteRetainedMessagesRequest
 	(*DeleteRetainedMessagesResponse)(nil), // 16: logcluster.v1.DeleteRetainedMessagesResponse
+	(*Header)(nil),                         // 17: logcluster.v1.Header
 }
 var file_logcluster_v1_mqtt_proto_depIdxs = []int32{
 	2,  // 0: logcluster.v1.FindMqttShardsResponse.shards:type_name -> logcluster.v1.MqttShard
@@ -1180,24 +1191,25 @@ var file_logcluster_v1_mqtt_proto_depIdxs = []int32{
 	0,  // 3: logcluster.v1.ListMqttSessionsRequest.state:type_name -> logcluster.v1.MqttSessionState
 	5,  // 4: logcluster.v1.ListMqttSessionsResponse.sessions:type_name -> logcluster.v1.MqttSessionDescription
 	5,  // 5: logcluster.v1.DescribeMqttSessionResponse.session:type_name -> logcluster.v1.MqttSessionDescription
-	13, // 6: logcluster.v1.ListRetainedMessagesResponse.messages:type_name -> logcluster.v1.RetainedMessageDescription
-	1,  // 7: logcluster.v1.MqttService.FindMqttShards:input_type -> logcluster.v1.FindMqttShardsRequest
-	6,  // 8: logcluster.v1.MqttService.ListMqttSessions:input_type -> logcluster.v1.ListMqttSessionsRequest
-	8,  // 9: logcluster.v1.MqttService.DescribeMqttSession:input_type -> logcluster.v1.DescribeMqttSessionRequest
-	10, // 10: logcluster.v1.MqttService.DeleteMqttSession:input_type -> logcluster.v1.DeleteMqttSessionRequest
-	12, // 11: logcluster.v1.MqttService.ListRetainedMessages:input_type -> logcluster.v1.ListRetainedMessagesRequest
-	15, // 12: logcluster.v1.MqttService.DeleteRetainedMessages:input_type -> logcluster.v1.DeleteRetainedMessagesRequest
-	3,  // 13: logcluster.v1.MqttService.FindMqttShards:output_type -> logcluster.v1.FindMqttShardsResponse
-	7,  // 14: logcluster.v1.MqttService.ListMqttSessions:output_type -> logcluster.v1.ListMqttSessionsResponse
-	9,  // 15: logcluster.v1.MqttService.DescribeMqttSession:output_type -> logcluster.v1.DescribeMqttSessionResponse
-	11, // 16: logcluster.v1.MqttService.DeleteMqttSession:output_type -> logcluster.v1.DeleteMqttSessionResponse
-	14, // 17: logcluster.v1.MqttService.ListRetainedMessages:output_type -> logcluster.v1.ListRetainedMessagesResponse
-	16, // 18: logcluster.v1.MqttService.DeleteRetainedMessages:output_type -> logcluster.v1.DeleteRetainedMessagesResponse
-	13, // [13:19] is the sub-list for method output_type
-	7,  // [7:13] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	17, // 6: logcluster.v1.RetainedMessageDescription.headers:type_name -> logcluster.v1.Header
+	13, // 7: logcluster.v1.ListRetainedMessagesResponse.messages:type_name -> logcluster.v1.RetainedMessageDescription
+	1,  // 8: logcluster.v1.MqttService.FindMqttShards:input_type -> logcluster.v1.FindMqttShardsRequest
+	6,  // 9: logcluster.v1.MqttService.ListMqttSessions:input_type -> logcluster.v1.ListMqttSessionsRequest
+	8,  // 10: logcluster.v1.MqttService.DescribeMqttSession:input_type -> logcluster.v1.DescribeMqttSessionRequest
+	10, // 11: logcluster.v1.MqttService.DeleteMqttSession:input_type -> logcluster.v1.DeleteMqttSessionRequest
+	12, // 12: logcluster.v1.MqttService.ListRetainedMessages:input_type -> logcluster.v1.ListRetainedMessagesRequest
+	15, // 13: logcluster.v1.MqttService.DeleteRetainedMessages:input_type -> logcluster.v1.DeleteRetainedMessagesRequest
+	3,  // 14: logcluster.v1.MqttService.FindMqttShards:output_type -> logcluster.v1.FindMqttShardsResponse
+	7,  // 15: logcluster.v1.MqttService.ListMqttSessions:output_type -> logcluster.v1.ListMqttSessionsResponse
+	9,  // 16: logcluster.v1.MqttService.DescribeMqttSession:output_type -> logcluster.v1.DescribeMqttSessionResponse
+	11, // 17: logcluster.v1.MqttService.DeleteMqttSession:output_type -> logcluster.v1.DeleteMqttSessionResponse
+	14, // 18: logcluster.v1.MqttService.ListRetainedMessages:output_type -> logcluster.v1.ListRetainedMessagesResponse
+	16, // 19: logcluster.v1.MqttService.DeleteRetainedMessages:output_type -> logcluster.v1.DeleteRetainedMessagesResponse
+	14, // [14:20] is the sub-list for method output_type
+	8,  // [8:14] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_mqtt_proto_init() }
@@ -1205,6 +1217,7 @@ func file_logcluster_v1_mqtt_proto_init() {
 	if File_logcluster_v1_mqtt_proto != nil {
 		return
 	}
+	file_logcluster_v1_record_proto_init()
 	file_logcluster_v1_mqtt_proto_msgTypes[0].OneofWrappers = []any{}
 	file_logcluster_v1_mqtt_proto_msgTypes[1].OneofWrappers = []any{}
 	file_logcluster_v1_mqtt_proto_msgTypes[4].OneofWrappers = []any{}

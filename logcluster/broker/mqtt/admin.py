@@ -11,8 +11,9 @@ from logcluster.broker.metadata.pauses import late_request
 from logcluster.broker.mqtt.host import MqttHost
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.core.mqtt import records
+from logcluster.core.mqtt.codec.properties import entry_properties
 from logcluster.core.mqtt.descriptions import MqttSession, MqttSubscription, RetainedMessage, SessionState
-from logcluster.core.mqtt.messages import is_expired, make_entry, open_entry
+from logcluster.core.mqtt.messages import Properties, is_expired, make_entry, open_entry, property_headers
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.requests import NEVER_EXPIRES
 from logcluster.core.mqtt.session import Session
@@ -28,6 +29,7 @@ SUBSCRIPTIONS_BYTES: Final = MIB
 ENTRY_OVERHEAD_BYTES: Final = 64
 NAMES_PER_STEP: Final = 2_000
 DESCRIPTION_COST: Final = 20
+PROPERTY_COST: Final = 5
 """In units of the loop's budget, in which looking at a name costs 1."""
 
 
@@ -144,12 +146,16 @@ class MqttAdministration:
                 record = decode_record(records.RETAINED, value)
                 if not is_expired(stored := make_entry(record.body, record.qos, retain=True), wall_ms, gap):
                     entry = open_entry(stored)
+                    headers = property_headers(entry_properties(entry) or Properties())
+                    if headers:
+                        await self._environment.turns.begin(PROPERTY_COST * len(headers))
                     yield RetainedMessage(
                         topic=entry.topic.decode(),
                         qos=entry.qos,
                         payload=entry.payload[:payload_bytes_max],
                         size_bytes=len(entry.payload),
                         expires_ms=entry.expires_at_ms or None,
+                        headers=tuple(headers),
                     )
 
 

@@ -13,6 +13,7 @@ from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.mqtt import MqttRequests
 from logcluster.core.mqtt.descriptions import PAGE_ENTRIES_MAX, MqttSession, RetainedMessage, SessionState
+from logcluster.core.mqtt.forwarding import HEADER_OVERHEAD_BYTES
 from logcluster.core.mqtt.messages import Publication, record_headers
 from logcluster.core.mqtt.reasons import MqttError
 from logcluster.core.mqtt.topics import check_filter, name_problem
@@ -76,6 +77,9 @@ class MqttAdminRequests:
                     return page, True
                 page.append(message)
                 size_bytes += len(message.topic.encode()) + len(message.payload) + ENTRY_OVERHEAD_BYTES
+                size_bytes += sum(
+                    len(name) + len(value or b"") + HEADER_OVERHEAD_BYTES for name, value in message.headers
+                )
         return page, False
 
     async def delete_retained(self, caller: Caller, topics: Sequence[str]) -> None:

@@ -12,6 +12,7 @@ from logcluster.cli.admin.group_text import count_text, seconds_text, time_text
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import client_within, open_client
 from logcluster.cli.output import done, note, print_facts, print_json, print_table, require_yes
+from logcluster.cli.properties_column import LENGTH_MAX, with_properties
 from logcluster.cli.terminal import echo
 from logcluster.core.mqtt.descriptions import PAGE_ENTRIES_MAX, MqttSession, RetainedMessage
 from logcluster.core.mqtt.topics import has_wildcard
@@ -156,7 +157,8 @@ async def list_retained(
     if settings.is_json:
         print_json({"messages": [_retained_json(one) for one in found], "next_after": after})
         return
-    print_table(["topic", "qos", "size", "expires", "payload"], map(_retained_row, found))
+    rows = [_retained_row(one) for one in found]
+    print_table(with_properties(["topic", "qos", "size", "expires", "payload"], rows), rows)
     if after is not None:
         note(f"note: these are the first {len(found):,}; see more with --limit or --after")
 
@@ -242,12 +244,16 @@ def _session_row(session: MqttSession) -> Row:
 
 
 def _retained_json(message: RetainedMessage) -> Row:
+    from logcluster.core.message.forms import properties_json
+
     row: Row = {"topic": message.topic, "qos": message.qos, "size_bytes": message.size_bytes}
     put_bytes(row, "payload", message.payload)
-    return row | {"expires_ms": message.expires_ms}
+    return row | {"expires_ms": message.expires_ms, "properties": properties_json(message.properties)}
 
 
 def _retained_row(message: RetainedMessage) -> Row:
+    from logcluster.core.message.forms import retained_summary
+
     ellipsis = "..." if len(message.payload) < message.size_bytes else ""
     return {
         "topic": message.topic,
@@ -255,4 +261,5 @@ def _retained_row(message: RetainedMessage) -> Row:
         "size": format_size(message.size_bytes),
         "expires": None if message.expires_ms is None else time_text(message.expires_ms),
         "payload": message.payload.decode(errors="backslashreplace") + ellipsis,
+        "properties": retained_summary(message, LENGTH_MAX) or None,
     }

@@ -6,12 +6,13 @@ Text is not escaped here: each output escapes it in its own way.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import fields
+from dataclasses import fields, replace
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
 from logcluster.core.message.properties import MessageProperties
 from logcluster.core.message.reading import Stored, may_have_protocol, properties_of
+from logcluster.core.mqtt.descriptions import RetainedMessage
 from logcluster.model.printable import printable_json
 from logcluster.model.routing.table_json import table_to_plain
 from logcluster.record.json_lines import RecordView, record_json
@@ -43,6 +44,11 @@ class Entry(NamedTuple):
                 return self.value.isoformat().replace("+00:00", "Z")
             case _:
                 return str(self.value)
+
+    @property
+    def data(self) -> bytes:
+        """That text in UTF-8, or a binary value unchanged."""
+        return self.value if isinstance(self.value, bytes) else self.text.encode()
 
 
 def protocol_properties(record: Stored) -> MessageProperties | None:
@@ -80,6 +86,11 @@ def summary(properties: MessageProperties, length_max: int) -> str:
             if len(text) > length_max:
                 return f"{text[:length_max]}…"
     return text
+
+
+def retained_summary(message: RetainedMessage, length_max: int) -> str:
+    """The summary of a retained message, for a list that has a column for its QoS."""
+    return summary(replace(message.properties, qos=None, retain=None), length_max)
 
 
 def properties_json(properties: MessageProperties) -> dict[str, Any]:

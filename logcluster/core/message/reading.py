@@ -20,10 +20,13 @@ from logcluster.core.mqtt.codec.properties import entry_properties
 from logcluster.model.cloud.messages import MessageAttribute
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.header_names import LETTER_HEADERS, PRIORITY_HEADER
+from logcluster.model.limits import KIB
 from logcluster.model.routing.messages import Message
 
 Headers = Sequence[tuple[str, bytes | None]]
 
+AMQP_BYTES_MAX: Final = 256 * KIB
+"""Twice the largest frame. No publisher can have sent larger properties, and decoding them could take minutes."""
 _PREFIXES: Final = ("amqp.", "mqtt.", "sqs.")
 _ORIGIN_HEADER: Final = f"{LETTER_HEADERS}topic"
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,256}")
@@ -78,6 +81,8 @@ def properties_of(record: Stored) -> MessageProperties:
 
 
 def _of_amqp(key: bytes | None, headers: Headers, own: dict[str, bytes | None]) -> MessageProperties | None:
+    if len(own[PROPERTIES_HEADER] or b"") > AMQP_BYTES_MAX:
+        return None
     content = to_delivery(Message(key, b"", headers), "")
     if content.properties != own[PROPERTIES_HEADER]:
         return None  # consumers receive it as a record from another protocol

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Literal, TypeAlias
+
+from logcluster.core.message.properties import MessageProperties
 
 SessionState: TypeAlias = Literal["connected", "disconnected", "shared"]
 PAGE_ENTRIES_MAX: Final = 1_000
@@ -78,3 +80,12 @@ class RetainedMessage:
     """The size of the whole payload."""
     expires_ms: int | None = None
     """When the message expires, in milliseconds since 1970."""
+    headers: tuple[tuple[str, bytes | None], ...] = ()
+    """Its MQTT 5 properties, as the headers of a record store them. `properties` decodes them."""
+
+    @property
+    def properties(self) -> MessageProperties:
+        """Its properties as typed values, without the publisher's client ID and the expiry interval."""
+        from logcluster.core.message.reading import mqtt_properties  # most programs never need the protocols' codecs
+
+        return replace(mqtt_properties(self.topic.encode(), self.headers), qos=self.qos, retain=True)

@@ -110,18 +110,25 @@ def record_headers(publication: Publication, client_id: bytes, principal: str = 
         headers.append((RETAIN_HEADER, b"1"))
         if principal != ANONYMOUS:
             headers.append((PRINCIPAL_HEADER, principal.encode()))
-    if (properties := publication.properties) is not None:
-        for name, value in (
-            (FORMAT_HEADER, properties.payload_format),
-            (EXPIRY_HEADER, properties.expiry_s),
-            (CONTENT_TYPE_HEADER, properties.content_type),
-            (RESPONSE_TOPIC_HEADER, properties.response_topic),
-            (CORRELATION_HEADER, properties.correlation_data),
-        ):
-            if value is not None:
-                headers.append((name, value if isinstance(value, bytes) else str(value).encode()))
-        for name, text in properties.user:
-            headers.append((ESCAPE_PREFIX + name if name.startswith(RESERVED_PREFIXES) else name, text.encode()))
+    if publication.properties is not None:
+        headers += property_headers(publication.properties)
+    return headers
+
+
+def property_headers(properties: Properties) -> Headers:
+    """Return the headers that store the properties of MQTT 5."""
+    headers: Headers = []
+    for name, value in (
+        (FORMAT_HEADER, properties.payload_format),
+        (EXPIRY_HEADER, properties.expiry_s),
+        (CONTENT_TYPE_HEADER, properties.content_type),
+        (RESPONSE_TOPIC_HEADER, properties.response_topic),
+        (CORRELATION_HEADER, properties.correlation_data),
+    ):
+        if value is not None:
+            headers.append((name, value if isinstance(value, bytes) else str(value).encode()))
+    for name, text in properties.user:
+        headers.append((ESCAPE_PREFIX + name if name.startswith(RESERVED_PREFIXES) else name, text.encode()))
     return headers
 
 

@@ -8,6 +8,7 @@ from decimal import Decimal
 
 import pytest
 from hypothesis import given, strategies as st
+from support.protocol_records import NOW_MS, amqp_record, mqtt_record, sqs_record
 
 from logcluster import ConsumerRecord, DeadLetter, MessageProperties
 from logcluster.core.amqp.dead_letters import dead_letter
@@ -19,7 +20,6 @@ from logcluster.model.routing.entries import NamedQueue
 from logcluster.model.routing.messages import Message
 from logcluster.record.dead_letters import LetterHistory, letter_headers
 from logcluster.record.json_lines import json_line
-from tests.support.protocol_records import NOW_MS, amqp_record, mqtt_record, sqs_record
 
 TIME = datetime.fromtimestamp(NOW_MS // 1000, UTC)
 TABLE = {
@@ -175,6 +175,12 @@ def nested(depth: int) -> bytes:
 def test_malformed_amqp_properties_stay_a_plain_header(stored: bytes | None) -> None:
     found = plain(("amqp.properties", stored), topic="amqp.jobs").properties
     assert (found.protocol, list(found.headers)) == (None, ["amqp.properties"])
+
+
+def test_amqp_properties_that_no_frame_can_carry_are_not_decoded() -> None:
+    assert amqp_record(headers={"a": "x" * 130_000}).properties.protocol == "amqp"
+    found = amqp_record(headers={"a": "x" * 270_000}).properties
+    assert (found.protocol, "amqp.properties" in found.headers) == (None, True)
 
 
 def test_the_deepest_table_is_decoded() -> None:

@@ -12,49 +12,50 @@ from google.protobuf.internal import builder as _builder
 _sym_db = _symbol_database.Default()
 
 
+from logcluster.wire.gen.logcluster.v1 import record_pb2 as logcluster_dot_v1_dot_record__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18logcluster/v1/mqtt.proto\x12\rlogcluster.v1\"3\n\x15\x46indMqttShardsRequest\x12\x11\n\x04name\x18\x01 \x01(\tH\x00\x88\x01\x01\x42\x07\n\x05_name\"D\n\tMqttShard\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x16\n\tleader_id\x18\x02 \x01(\x05H\x00\x88\x01\x01\x42\x0c\n\n_leader_id\"B\n\x16\x46indMqttShardsResponse\x12(\n\x06shards\x18\x01 \x03(\x0b\x32\x18.logcluster.v1.MqttShard\"\x7f\n\x17MqttSessionSubscription\x12\x14\n\x0ctopic_filter\x18\x01 \x01(\t\x12\x0b\n\x03qos\x18\x02 \x01(\x05\x12\x10\n\x08no_local\x18\x03 \x01(\x08\x12\x1b\n\x13retain_as_published\x18\x04 \x01(\x08\x12\x12\n\nidentifier\x18\x05 \x01(\x05\"\xc9\x03\n\x16MqttSessionDescription\x12\x0c\n\x04name\x18\x01 \x01(\t\x12.\n\x05state\x18\x02 \x01(\x0e\x32\x1f.logcluster.v1.MqttSessionState\x12\x11\n\tprincipal\x18\x03 \x01(\t\x12\x16\n\tbroker_id\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12\x1c\n\x0f\x64isconnected_ms\x18\x05 \x01(\x03H\x01\x88\x01\x01\x12\x15\n\x08\x65xpiry_s\x18\x06 \x01(\x03H\x02\x88\x01\x01\x12\x17\n\nwill_topic\x18\x07 \x01(\tH\x03\x88\x01\x01\x12\x1a\n\x12subscription_count\x18\x08 \x01(\x03\x12\x14\n\x0cqueued_count\x18\t \x01(\x03\x12\x14\n\x0cqueued_bytes\x18\n \x01(\x03\x12\x1c\n\x14unacknowledged_count\x18\x0b \x01(\x03\x12\x15\n\rdropped_count\x18\x0c \x01(\x03\x12=\n\rsubscriptions\x18\r \x03(\x0b\x32&.logcluster.v1.MqttSessionSubscriptionB\x0c\n\n_broker_idB\x12\n\x10_disconnected_msB\x0b\n\t_expiry_sB\r\n\x0b_will_topic\"\x8a\x01\n\x17ListMqttSessionsRequest\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x0e\n\x06prefix\x18\x02 \x01(\t\x12.\n\x05state\x18\x03 \x01(\x0e\x32\x1f.logcluster.v1.MqttSessionState\x12\r\n\x05\x61\x66ter\x18\x04 \x01(\t\x12\r\n\x05limit\x18\x05 \x01(\x05\"z\n\x18ListMqttSessionsResponse\x12\x37\n\x08sessions\x18\x01 \x03(\x0b\x32%.logcluster.v1.MqttSessionDescription\x12\x10\n\x08has_more\x18\x02 \x01(\x08\x12\x13\n\x0bmatch_count\x18\x03 \x01(\x03\"*\n\x1a\x44\x65scribeMqttSessionRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"U\n\x1b\x44\x65scribeMqttSessionResponse\x12\x36\n\x07session\x18\x01 \x01(\x0b\x32%.logcluster.v1.MqttSessionDescription\"(\n\x18\x44\x65leteMqttSessionRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\",\n\x19\x44\x65leteMqttSessionResponse\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08\"l\n\x1bListRetainedMessagesRequest\x12\x14\n\x0ctopic_filter\x18\x01 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\x12\r\n\x05limit\x18\x03 \x01(\x05\x12\x19\n\x11payload_bytes_max\x18\x04 \x01(\x05\"\x85\x01\n\x1aRetainedMessageDescription\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0b\n\x03qos\x18\x02 \x01(\x05\x12\x0f\n\x07payload\x18\x03 \x01(\x0c\x12\x12\n\nsize_bytes\x18\x04 \x01(\x03\x12\x17\n\nexpires_ms\x18\x05 \x01(\x03H\x00\x88\x01\x01\x42\r\n\x0b_expires_ms\"m\n\x1cListRetainedMessagesResponse\x12;\n\x08messages\x18\x01 \x03(\x0b\x32).logcluster.v1.RetainedMessageDescription\x12\x10\n\x08has_more\x18\x02 \x01(\x08\"/\n\x1d\x44\x65leteRetainedMessagesRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\" \n\x1e\x44\x65leteRetainedMessagesResponse*\x9c\x01\n\x10MqttSessionState\x12\"\n\x1eMQTT_SESSION_STATE_UNSPECIFIED\x10\x00\x12 \n\x1cMQTT_SESSION_STATE_CONNECTED\x10\x01\x12#\n\x1fMQTT_SESSION_STATE_DISCONNECTED\x10\x02\x12\x1d\n\x19MQTT_SESSION_STATE_SHARED\x10\x03\x32\x8f\x05\n\x0bMqttService\x12]\n\x0e\x46indMqttShards\x12$.logcluster.v1.FindMqttShardsRequest\x1a%.logcluster.v1.FindMqttShardsResponse\x12\x63\n\x10ListMqttSessions\x12&.logcluster.v1.ListMqttSessionsRequest\x1a\'.logcluster.v1.ListMqttSessionsResponse\x12l\n\x13\x44\x65scribeMqttSession\x12).logcluster.v1.DescribeMqttSessionRequest\x1a*.logcluster.v1.DescribeMqttSessionResponse\x12\x66\n\x11\x44\x65leteMqttSession\x12\'.logcluster.v1.DeleteMqttSessionRequest\x1a(.logcluster.v1.DeleteMqttSessionResponse\x12o\n\x14ListRetainedMessages\x12*.logcluster.v1.ListRetainedMessagesRequest\x1a+.logcluster.v1.ListRetainedMessagesResponse\x12u\n\x16\x44\x65leteRetainedMessages\x12,.logcluster.v1.DeleteRetainedMessagesRequest\x1a-.logcluster.v1.DeleteRetainedMessagesResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18logcluster/v1/mqtt.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/record.proto\"3\n\x15\x46indMqttShardsRequest\x12\x11\n\x04name\x18\x01 \x01(\tH\x00\x88\x01\x01\x42\x07\n\x05_name\"D\n\tMqttShard\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x16\n\tleader_id\x18\x02 \x01(\x05H\x00\x88\x01\x01\x42\x0c\n\n_leader_id\"B\n\x16\x46indMqttShardsResponse\x12(\n\x06shards\x18\x01 \x03(\x0b\x32\x18.logcluster.v1.MqttShard\"\x7f\n\x17MqttSessionSubscription\x12\x14\n\x0ctopic_filter\x18\x01 \x01(\t\x12\x0b\n\x03qos\x18\x02 \x01(\x05\x12\x10\n\x08no_local\x18\x03 \x01(\x08\x12\x1b\n\x13retain_as_published\x18\x04 \x01(\x08\x12\x12\n\nidentifier\x18\x05 \x01(\x05\"\xc9\x03\n\x16MqttSessionDescription\x12\x0c\n\x04name\x18\x01 \x01(\t\x12.\n\x05state\x18\x02 \x01(\x0e\x32\x1f.logcluster.v1.MqttSessionState\x12\x11\n\tprincipal\x18\x03 \x01(\t\x12\x16\n\tbroker_id\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12\x1c\n\x0f\x64isconnected_ms\x18\x05 \x01(\x03H\x01\x88\x01\x01\x12\x15\n\x08\x65xpiry_s\x18\x06 \x01(\x03H\x02\x88\x01\x01\x12\x17\n\nwill_topic\x18\x07 \x01(\tH\x03\x88\x01\x01\x12\x1a\n\x12subscription_count\x18\x08 \x01(\x03\x12\x14\n\x0cqueued_count\x18\t \x01(\x03\x12\x14\n\x0cqueued_bytes\x18\n \x01(\x03\x12\x1c\n\x14unacknowledged_count\x18\x0b \x01(\x03\x12\x15\n\rdropped_count\x18\x0c \x01(\x03\x12=\n\rsubscriptions\x18\r \x03(\x0b\x32&.logcluster.v1.MqttSessionSubscriptionB\x0c\n\n_broker_idB\x12\n\x10_disconnected_msB\x0b\n\t_expiry_sB\r\n\x0b_will_topic\"\x8a\x01\n\x17ListMqttSessionsRequest\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x0e\n\x06prefix\x18\x02 \x01(\t\x12.\n\x05state\x18\x03 \x01(\x0e\x32\x1f.logcluster.v1.MqttSessionState\x12\r\n\x05\x61\x66ter\x18\x04 \x01(\t\x12\r\n\x05limit\x18\x05 \x01(\x05\"z\n\x18ListMqttSessionsResponse\x12\x37\n\x08sessions\x18\x01 \x03(\x0b\x32%.logcluster.v1.MqttSessionDescription\x12\x10\n\x08has_more\x18\x02 \x01(\x08\x12\x13\n\x0bmatch_count\x18\x03 \x01(\x03\"*\n\x1a\x44\x65scribeMqttSessionRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"U\n\x1b\x44\x65scribeMqttSessionResponse\x12\x36\n\x07session\x18\x01 \x01(\x0b\x32%.logcluster.v1.MqttSessionDescription\"(\n\x18\x44\x65leteMqttSessionRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\",\n\x19\x44\x65leteMqttSessionResponse\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08\"l\n\x1bListRetainedMessagesRequest\x12\x14\n\x0ctopic_filter\x18\x01 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\t\x12\r\n\x05limit\x18\x03 \x01(\x05\x12\x19\n\x11payload_bytes_max\x18\x04 \x01(\x05\"\xad\x01\n\x1aRetainedMessageDescription\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x0b\n\x03qos\x18\x02 \x01(\x05\x12\x0f\n\x07payload\x18\x03 \x01(\x0c\x12\x12\n\nsize_bytes\x18\x04 \x01(\x03\x12\x17\n\nexpires_ms\x18\x05 \x01(\x03H\x00\x88\x01\x01\x12&\n\x07headers\x18\x06 \x03(\x0b\x32\x15.logcluster.v1.HeaderB\r\n\x0b_expires_ms\"m\n\x1cListRetainedMessagesResponse\x12;\n\x08messages\x18\x01 \x03(\x0b\x32).logcluster.v1.RetainedMessageDescription\x12\x10\n\x08has_more\x18\x02 \x01(\x08\"/\n\x1d\x44\x65leteRetainedMessagesRequest\x12\x0e\n\x06topics\x18\x01 \x03(\t\" \n\x1e\x44\x65leteRetainedMessagesResponse*\x9c\x01\n\x10MqttSessionState\x12\"\n\x1eMQTT_SESSION_STATE_UNSPECIFIED\x10\x00\x12 \n\x1cMQTT_SESSION_STATE_CONNECTED\x10\x01\x12#\n\x1fMQTT_SESSION_STATE_DISCONNECTED\x10\x02\x12\x1d\n\x19MQTT_SESSION_STATE_SHARED\x10\x03\x32\x8f\x05\n\x0bMqttService\x12]\n\x0e\x46indMqttShards\x12$.logcluster.v1.FindMqttShardsRequest\x1a%.logcluster.v1.FindMqttShardsResponse\x12\x63\n\x10ListMqttSessions\x12&.logcluster.v1.ListMqttSessionsRequest\x1a\'.logcluster.v1.ListMqttSessionsResponse\x12l\n\x13\x44\x65scribeMqttSession\x12).logcluster.v1.DescribeMqttSessionRequest\x1a*.logcluster.v1.DescribeMqttSessionResponse\x12\x66\n\x11\x44\x65leteMqttSession\x12\'.logcluster.v1.DeleteMqttSessionRequest\x1a(.logcluster.v1.DeleteMqttSessionResponse\x12o\n\x14ListRetainedMessages\x12*.logcluster.v1.ListRetainedMessagesRequest\x1a+.logcluster.v1.ListRetainedMessagesResponse\x12u\n\x16\x44\x65leteRetainedMessages\x12,.logcluster.v1.DeleteRetainedMessagesRequest\x1a-.logcluster.v1.DeleteRetainedMessagesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.v1.mqtt_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_MQTTSESSIONSTATE']._serialized_start=1748
-  _globals['_MQTTSESSIONSTATE']._serialized_end=1904
-  _globals['_FINDMQTTSHARDSREQUEST']._serialized_start=43
-  _globals['_FINDMQTTSHARDSREQUEST']._serialized_end=94
-  _globals['_MQTTSHARD']._serialized_start=96
-  _globals['_MQTTSHARD']._serialized_end=164
-  _globals['_FINDMQTTSHARDSRESPONSE']._serialized_start=166
-  _globals['_FINDMQTTSHARDSRESPONSE']._serialized_end=232
-  _globals['_MQTTSESSIONSUBSCRIPTION']._serialized_start=234
-  _globals['_MQTTSESSIONSUBSCRIPTION']._serialized_end=361
-  _globals['_MQTTSESSIONDESCRIPTION']._serialized_start=364
-  _globals['_MQTTSESSIONDESCRIPTION']._serialized_end=821
-  _globals['_LISTMQTTSESSIONSREQUEST']._serialized_start=824
-  _globals['_LISTMQTTSESSIONSREQUEST']._serialized_end=962
-  _globals['_LISTMQTTSESSIONSRESPONSE']._serialized_start=964
-  _globals['_LISTMQTTSESSIONSRESPONSE']._serialized_end=1086
-  _globals['_DESCRIBEMQTTSESSIONREQUEST']._serialized_start=1088
-  _globals['_DESCRIBEMQTTSESSIONREQUEST']._serialized_end=1130
-  _globals['_DESCRIBEMQTTSESSIONRESPONSE']._serialized_start=1132
-  _globals['_DESCRIBEMQTTSESSIONRESPONSE']._serialized_end=1217
-  _globals['_DELETEMQTTSESSIONREQUEST']._serialized_start=1219
-  _globals['_DELETEMQTTSESSIONREQUEST']._serialized_end=1259
-  _globals['_DELETEMQTTSESSIONRESPONSE']._serialized_start=1261
-  _globals['_DELETEMQTTSESSIONRESPONSE']._serialized_end=1305
-  _globals['_LISTRETAINEDMESSAGESREQUEST']._serialized_start=1307
-  _globals['_LISTRETAINEDMESSAGESREQUEST']._serialized_end=1415
-  _globals['_RETAINEDMESSAGEDESCRIPTION']._serialized_start=1418
-  _globals['_RETAINEDMESSAGEDESCRIPTION']._serialized_end=1551
-  _globals['_LISTRETAINEDMESSAGESRESPONSE']._serialized_start=1553
-  _globals['_LISTRETAINEDMESSAGESRESPONSE']._serialized_end=1662
-  _globals['_DELETERETAINEDMESSAGESREQUEST']._serialized_start=1664
-  _globals['_DELETERETAINEDMESSAGESREQUEST']._serialized_end=1711
-  _globals['_DELETERETAINEDMESSAGESRESPONSE']._serialized_start=1713
-  _globals['_DELETERETAINEDMESSAGESRESPONSE']._serialized_end=1745
-  _globals['_MQTTSERVICE']._serialized_start=1907
-  _globals['_MQTTSERVICE']._serialized_end=2562
+  _globals['_MQTTSESSIONSTATE']._serialized_start=1816
+  _globals['_MQTTSESSIONSTATE']._serialized_end=1972
+  _globals['_FINDMQTTSHARDSREQUEST']._serialized_start=71
+  _globals['_FINDMQTTSHARDSREQUEST']._serialized_end=122
+  _globals['_MQTTSHARD']._serialized_start=124
+  _globals['_MQTTSHARD']._serialized_end=192
+  _globals['_FINDMQTTSHARDSRESPONSE']._serialized_start=194
+  _globals['_FINDMQTTSHARDSRESPONSE']._serialized_end=260
+  _globals['_MQTTSESSIONSUBSCRIPTION']._serialized_start=262
+  _globals['_MQTTSESSIONSUBSCRIPTION']._serialized_end=389
+  _globals['_MQTTSESSIONDESCRIPTION']._serialized_start=392
+  _globals['_MQTTSESSIONDESCRIPTION']._serialized_end=849
+  _globals['_LISTMQTTSESSIONSREQUEST']._serialized_start=852
+  _globals['_LISTMQTTSESSIONSREQUEST']._serialized_end=990
+  _globals['_LISTMQTTSESSIONSRESPONSE']._serialized_start=992
+  _globals['_LISTMQTTSESSIONSRESPONSE']._serialized_end=1114
+  _globals['_DESCRIBEMQTTSESSIONREQUEST']._serialized_start=1116
+  _globals['_DESCRIBEMQTTSESSIONREQUEST']._serialized_end=1158
+  _globals['_DESCRIBEMQTTSESSIONRESPONSE']._serialized_start=1160
+  _globals['_DESCRIBEMQTTSESSIONRESPONSE']._serialized_end=1245
+  _globals['_DELETEMQTTSESSIONREQUEST']._serialized_start=1247
+  _globals['_DELETEMQTTSESSIONREQUEST']._serialized_end=1287
+  _globals['_DELETEMQTTSESSIONRESPONSE']._serialized_start=1289
+  _globals['_DELETEMQTTSESSIONRESPONSE']._serialized_end=1333
+  _globals['_LISTRETAINEDMESSAGESREQUEST']._serialized_start=1335
+  _globals['_LISTRETAINEDMESSAGESREQUEST']._serialized_end=1443
+  _globals['_RETAINEDMESSAGEDESCRIPTION']._serialized_start=1446
+  _globals['_RETAINEDMESSAGEDESCRIPTION']._serialized_end=1619
+  _globals['_LISTRETAINEDMESSAGESRESPONSE']._serialized_start=1621
+  _globals['_LISTRETAINEDMESSAGESRESPONSE']._serialized_end=1730
+  _globals['_DELETERETAINEDMESSAGESREQUEST']._serialized_start=1732
+  _globals['_DELETERETAINEDMESSAGESREQUEST']._serialized_end=1779
+  _globals['_DELETERETAINEDMESSAGESRESPONSE']._serialized_start=1781
+  _globals['_DELETERETAINEDMESSAGESRESPONSE']._serialized_end=1813
+  _globals['_MQTTSERVICE']._serialized_start=1975
+  _globals['_MQTTSERVICE']._serialized_end=2630
 # @@protoc_insertion_point(module_scope)

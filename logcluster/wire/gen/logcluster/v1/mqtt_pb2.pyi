@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from logcluster.wire.gen.logcluster.v1 import record_pb2 as _record_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -402,6 +403,7 @@ class RetainedMessageDescription(_message.Message):
     PAYLOAD_FIELD_NUMBER: _builtins.int
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
     EXPIRES_MS_FIELD_NUMBER: _builtins.int
+    HEADERS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     qos: _builtins.int
     payload: _builtins.bytes
@@ -409,6 +411,10 @@ class RetainedMessageDescription(_message.Message):
     """Of the whole payload."""
     expires_ms: _builtins.int
     """Unix time in milliseconds."""
+    @_builtins.property
+    def headers(self) -> _containers.RepeatedCompositeFieldContainer[_record_pb2.Header]:
+        """The MQTT 5 properties other than the expiry interval, as the headers of a record have them."""
+
     def __init__(
         self,
         *,
@@ -417,10 +423,11 @@ class RetainedMessageDescription(_message.Message):
         payload: _builtins.bytes = ...,
         size_bytes: _builtins.int = ...,
         expires_ms: _builtins.int | None = ...,
+        headers: _abc.Iterable[_record_pb2.Header] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_expires_ms", b"_expires_ms", "expires_ms", b"expires_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expires_ms", b"_expires_ms", "expires_ms", b"expires_ms", "payload", b"payload", "qos", b"qos", "size_bytes", b"size_bytes", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_expires_ms", b"_expires_ms", "expires_ms", b"expires_ms", "headers", b"headers", "payload", b"payload", "qos", b"qos", "size_bytes", b"size_bytes", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__expires_ms: _TypeAlias = _typing.Literal["expires_ms"]  # noqa: Y015
     _WhichOneofArgType__expires_ms: _TypeAlias = _typing.Literal["_expires_ms", b"_expires_ms"]  # noqa: Y015
