@@ -12,7 +12,6 @@ import typer
 
 from logcluster.cli.command import Settings, command
 from logcluster.cli.data.csv_records import CsvOptions, columns_option, delimiter_option
-from logcluster.cli.data.formats import compile_format, decoded_json_line, printed_parts, value_per_line
 from logcluster.cli.data.input_records import JSON_LINE_BYTES_MAX, JsonReader, LineReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX
 from logcluster.cli.file_text import CarriageReturns, Say, encoding_option
@@ -387,7 +386,8 @@ FormatOption = Annotated[
         metavar="FORMAT",
         help=(
             "Output template: %t topic, %p partition, %o offset, %k key, %v or %s value, %h headers "
-            "(name=value,...), %T timestamp in ms, %K and %S length of key and value (-1 if absent), %% a "
+            "(name=value,...), %P decoded AMQP, MQTT or SQS properties and headers (name=value ...), "
+            "%T timestamp in ms, %K and %S length of key and value (-1 if absent), %% a "
             "percent sign. Add {hex} or {base64} to %k or %v to encode its stored bytes. Escapes: \\n"
             " \\t \\r \\0 \\\\ \\xNN. [default: %v\\n"
             "]"
@@ -432,8 +432,8 @@ WhereOption = Annotated[
         metavar="CONDITION",
         help=(
             "Print only records that meet NAME=TEXT (equals) or NAME~TEXT (contains, ignoring case); != and !~ negate. "
-            "NAME is key, value, header.NAME, or a JSON field such as value.customer.id. Can be repeated; all "
-            "conditions must hold."
+            "NAME is key, value, header.NAME, a JSON field such as value.customer.id, or a message property such as "
+            "properties.correlation_id. Can be repeated; all conditions must hold."
         ),
     ),
 ]
@@ -477,7 +477,10 @@ async def consume_command(  # noqa: PLR0913 - one argument for each option
     isolation: IsolationOption = IsolationChoice.READ_UNCOMMITTED,
     rack: RackOption = None,
     where: WhereOption = None,
-    raw: Annotated[bool, typer.Option("--raw", help="Do not decode keys and values with the schema registry.")] = False,
+    raw: Annotated[
+        bool,
+        typer.Option("--raw", help="Do not decode keys and values with the schema registry, or message properties."),
+    ] = False,
 ) -> None:
     """Read records from topics and print them.
 
@@ -492,7 +495,9 @@ async def consume_command(  # noqa: PLR0913 - one argument for each option
     how many records it printed and exits with code 7.
     """
     from logcluster.cli.data.consume import ConsumeOptions, consume
+    from logcluster.cli.data.formats import compile_format, decoded_json_line, printed_parts, value_per_line
     from logcluster.cli.data.where import Where
+    from logcluster.record.json_lines import json_line
     from logcluster.runtime.clock import SystemClock
 
     now_ms = SystemClock().now_ms()
@@ -507,11 +512,11 @@ async def consume_command(  # noqa: PLR0913 - one argument for each option
     for option, text in (("--from", start), ("--until", until or "")):
         say_local_day(settings, option, text, now_ms=now_ms)
     if record_format is not None:
-        format_record = compile_format(record_format)
+        format_record = compile_format(record_format, is_raw=raw)
         if "%" not in record_format and record_format.isalpha():
             note(f"note: --format is a template, so every record prints as {record_format!r}; for JSON, use -o json")
     else:
-        format_record = decoded_json_line if settings.is_json else value_per_line
+        format_record = (json_line if raw else decoded_json_line) if settings.is_json else value_per_line
     conditions = Where(where) if where else None
     printed = printed_parts(record_format if record_format is not None else "%k%v" if settings.is_json else "%v")
     options = ConsumeOptions(

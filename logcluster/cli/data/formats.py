@@ -15,10 +15,39 @@ import typer
 
 from logcluster.cli.data.decoding import DecodedRecord, Part
 from logcluster.cli.values import unescape
-from logcluster.model.printable import printable_json_text
-from logcluster.record.json_lines import RecordView, json_line
+from logcluster.core.amqp.messages import PROPERTIES_HEADER
+from logcluster.core.message.forms import field_entries, header_entries, message_json_line, properties_json
+from logcluster.core.message.reading import properties_of
+from logcluster.model.printable import printable, printable_json, printable_json_text
+from logcluster.record.json_lines import RecordView
 
 Formatter = Callable[[RecordView], bytes]
+
+
+def _stored(record: RecordView) -> RecordView:
+    return record.stored if isinstance(record, DecodedRecord) else record
+
+
+def _stored_headers(record: RecordView) -> bytes:
+    return b",".join(key.encode() + b"=" + (value or b"") for key, value in record.headers)
+
+
+def _headers(record: RecordView) -> bytes:
+    """The stored headers, with JSON in place of AMQP's binary properties."""
+    encoded = dict(record.headers).get(PROPERTIES_HEADER)
+    if encoded is None or (found := properties_of(_stored(record))).protocol != "amqp":
+        return _stored_headers(record)
+    text = printable_json(properties_json(found)).encode()
+    return b",".join(
+        key.encode() + b"=" + (text if (key, value) == (PROPERTIES_HEADER, encoded) else value or b"")
+        for key, value in record.headers
+    )
+
+
+def _properties(record: RecordView) -> bytes:
+    found = properties_of(_stored(record))
+    entries = (*(field_entries(found) if found.protocol else ()), *header_entries(found))
+    return printable(" ".join(f"{one.name}={one.text}" for one in entries)).encode()
 
 
 _VERBS: Final[dict[str, Formatter]] = {
@@ -31,7 +60,8 @@ _VERBS: Final[dict[str, Formatter]] = {
     "s": lambda record: record.value or b"",
     "K": lambda record: b"%d" % (-1 if record.key is None else len(record.key)),
     "S": lambda record: b"%d" % (-1 if record.value is None else len(record.value)),
-    "h": lambda record: b",".join(key.encode() + b"=" + (value or b"") for key, value in record.headers),
+    "h": _headers,
+    "P": _properties,
     "%": lambda record: b"%",
 }
 _ENCODINGS: Final[dict[str, Callable[[bytes], bytes]]] = {
@@ -41,8 +71,8 @@ _ENCODINGS: Final[dict[str, Callable[[bytes], bytes]]] = {
 _PIECE: Final = re.compile(r"%(.)(?:\{(\w+)\})?", re.DOTALL)
 
 
-def compile_format(template: str) -> Formatter:
-    """Turn a format with percent verbs into a function.
+def compile_format(template: str, *, is_raw: bool = False) -> Formatter:
+    """Turn a format with percent verbs into a function. With `is_raw`, `%h` decodes nothing.
 
     Raises:
         typer.BadParameter: a verb or escape is unknown, or a percent sign stands at the end.
@@ -59,7 +89,7 @@ def compile_format(template: str) -> Formatter:
         position = match.end()
         if encoding is None or verb == "%":
             position = match.start() + 2
-            pieces.append(_VERBS[verb])
+            pieces.append(_stored_headers if is_raw and verb == "h" else _VERBS[verb])
         elif encoding in _ENCODINGS and verb in "kvs":
             pieces.append(_encoded(_VERBS[verb], _ENCODINGS[encoding]))
         else:
@@ -79,7 +109,7 @@ def _add_literal(pieces: list[Formatter], text: str) -> None:
 
 
 def _encoded(verb: Formatter, encode: Callable[[bytes], bytes]) -> Formatter:
-    return lambda record: encode(verb(record.stored if isinstance(record, DecodedRecord) else record))
+    return lambda record: encode(verb(_stored(record)))
 
 
 def printed_parts(template: str) -> frozenset[Part]:
@@ -89,16 +119,16 @@ def printed_parts(template: str) -> frozenset[Part]:
 
 
 def decoded_json_line(record: RecordView) -> bytes:
-    """The JSON line of the stored record, with further fields for its decoded parts."""
+    """The JSON line of the stored record, with further fields for its properties and its decoded parts."""
     if not isinstance(record, DecodedRecord):
-        return json_line(record)
+        return message_json_line(record)
     # The decoded text is inserted as it is, because parsing it again would round long numbers.
     fields = "".join(
         f', "{part}_schema_id": {one.schema_id}, "{part}_schema_type": "{one.schema_type}", '
         f'"{part}_decoded": {one.json_text}'
         for part, one in record.decoded.items()
     )
-    return json_line(record.stored).removesuffix(b"}\n") + printable_json_text(fields).encode() + b"}\n"
+    return message_json_line(record.stored).removesuffix(b"}\n") + printable_json_text(fields).encode() + b"}\n"
 
 
 def value_per_line(record: RecordView) -> bytes:

@@ -1,4 +1,4 @@
-"""The conditions of `consume --where`, on a record's key, value, headers and JSON fields. Pure."""
+"""The conditions of `consume --where`, on a record's key, value, headers, properties and JSON fields. Pure."""
 
 from __future__ import annotations
 
@@ -12,11 +12,13 @@ from typing import Final
 import typer
 
 from logcluster.cli.data.decoding import DecodedRecord, Part
+from logcluster.core.message.forms import FIELD_NAMES, Entry, field_entries, header_entries, protocol_properties
 from logcluster.record.json_lines import RecordView
 from logcluster.record.needle import Needle
 
 _CONDITION: Final = re.compile(r"([^=~]+?)(!?)([=~])(.*)", re.DOTALL)
 _PARTS: Final[dict[str, Part]] = {"key": "key", "value": "value"}
+_PROPERTIES: Final = ("protocol", *FIELD_NAMES)
 _ABSENT: Final = object()
 _JSON: Final = json.JSONDecoder(parse_float=Decimal)
 
@@ -51,8 +53,15 @@ class _Condition:
         source, dot, path = name.partition(".")
         self._path: str = path
         self.part = _PARTS.get(source)
-        if (self.part is None and not (source == "header" and dot)) or (dot and not self._path):
-            raise _invalid(f"cannot filter by {name!r}; use key, value, header.NAME, key.FIELD or value.FIELD")
+        if (self.part is None and not (source in {"header", "properties"} and dot)) or (dot and not self._path):
+            raise _invalid(
+                f"cannot filter by {name!r}; use key, value, header.NAME, properties.NAME, key.FIELD or value.FIELD"
+            )
+        self._is_property = source == "properties"
+        if self._is_property and self._path not in _PROPERTIES:
+            raise _invalid(
+                f"{self._path!r} is not a message property; use header.NAME, or one of {', '.join(_PROPERTIES)}"
+            )
         if name[-1] in "<> " or (dot and self.part and operator + text[:1] in {"==", "=~"}):
             raise _invalid(f"{condition!r} has no valid operator; use =, !=, ~ or !~ without spaces around it")
         self.is_negated = bool(negation)
@@ -69,13 +78,24 @@ class _Condition:
         """Evaluate the condition without its negation. `documents` keeps the parsed JSON of this record."""
         part = self.part
         if part is None:
-            return any(name == self._path and self._is_met_by_bytes(value) for name, value in record.headers)
+            headers = () if self._is_property else record.headers
+            return any(name == self._path and self._is_met_by_bytes(value) for name, value in headers) or any(
+                entry.name == self._path and self._is_met_by_bytes(entry.data) for entry in self._entries(record)
+            )
         data = record.key if part == "key" else record.value
         if not self.is_field and not (isinstance(record, DecodedRecord) and part in record.decoded):
             return self._is_met_by_bytes(data)
         if part not in documents:
             documents[part] = _parsed(data)
         return self._is_met_by_json(_field(documents[part], self._steps) if self.is_field else documents[part])
+
+    def _entries(self, record: RecordView) -> Iterable[Entry]:
+        found = protocol_properties(record.stored if isinstance(record, DecodedRecord) else record)
+        if found is None:
+            return ()
+        return (
+            [Entry("protocol", found.protocol), *field_entries(found)] if self._is_property else header_entries(found)
+        )
 
     def _is_met_by_bytes(self, data: bytes | None) -> bool:
         return data == self._data if self._needle is None else self._needle.is_in(data)

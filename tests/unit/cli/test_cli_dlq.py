@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 import typer
+from support.protocol_records import HOSTILE, amqp_record
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.admin import dlq
@@ -18,7 +19,6 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.client.redrive.targets import DENIED
 from logcluster.model.errors import ProducerFenced
 from logcluster.record.dead_letters import LetterHistory
-from tests.support.protocol_records import HOSTILE, amqp_record
 
 HISTORY = LetterHistory("jobs", 3, 42, 5_000, "workers", "failed", "no\nroute " + "x" * 80, 17, 16, 6_000, 7_000)
 

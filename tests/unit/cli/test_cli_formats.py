@@ -8,8 +8,10 @@ from typing import NamedTuple
 
 import pytest
 import typer
+from support.protocol_records import HOSTILE, amqp_record, mqtt_record
 
-from logcluster.cli.data.formats import compile_format, value_per_line
+from logcluster.cli.data.formats import compile_format, decoded_json_line, value_per_line
+from logcluster.cli.data.input_records import JsonReader
 from logcluster.record.json_lines import json_line
 
 
@@ -29,6 +31,30 @@ def test_every_verb_and_the_escapes() -> None:
     line = compile_format(template)(Sample())
 
     assert line == b'orders 3 42 k1 {"id": 1} {"id": 1} a=1,b= 1700000000000 2 9 100%\n\t'
+
+
+def test_properties_are_printed_as_one_line_of_text() -> None:
+    record = amqp_record(headers={"attempt": 48213, "note": HOSTILE, "raw": b"\xff"}, correlation_id="c-1")
+    assert compile_format("%P")(record) == (
+        rb"exchange=shop routing_key=order.paid correlation_id=c-1 attempt=48213 "
+        rb"note=<script>alert(1)</script>\x1b[2J\n\u202e raw=\xff"
+    )
+    assert compile_format("%P")(Sample()) == b"a=1 b=null"
+
+
+def test_binary_amqp_properties_are_json_among_the_headers_unless_they_are_wanted_raw() -> None:
+    record = amqp_record(headers={"attempt": 48213})
+    text = compile_format("%h")(record).removeprefix(b"amqp.properties=").removesuffix(b",amqp.exchange=shop")
+    assert json.loads(text)["headers"] == {"attempt": 48213}
+    assert record.headers[0][1] in compile_format("%h", is_raw=True)(record)
+    assert compile_format("%h")(Sample(headers=[("amqp.properties", b"\xff")])) == b"amqp.properties=\xff"
+
+
+def test_json_with_properties_is_produced_again_exactly() -> None:
+    for record in (amqp_record(headers={"a": b"\xff", "note": HOSTILE}), mqtt_record(correlation_data=b"\xff")):
+        line = decoded_json_line(record)
+        assert json.loads(line)["properties"]["protocol"] and line.decode().removesuffix("\n").isprintable()
+        assert JsonReader(headers=[], say=pytest.fail)(line)[:3] == (record.value, record.key, record.headers)
 
 
 def test_absent_key_and_value_are_empty_and_have_length_minus_one() -> None:

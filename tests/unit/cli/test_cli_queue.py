@@ -9,6 +9,7 @@ from typing import Any, Self
 from unittest.mock import AsyncMock
 
 import pytest
+from support.protocol_records import sqs_record
 from typer.testing import CliRunner, Result
 
 from logcluster.cli import connection
@@ -28,7 +29,6 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidConfig, InvalidRecordState, LeaderNotAvailable, QueueNotFound
 from logcluster.model.ids import TopicPartition
 from logcluster.model.queues import QueueStall
-from tests.support.protocol_records import sqs_record
 
 PAUSED = ConfigValue(key="queue.paused", value="true", is_default=False, default_value="false", description="Stop.")
 

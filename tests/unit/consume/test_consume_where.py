@@ -6,7 +6,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import typer
 from support.client.fake_cluster import FakeCluster
+from support.protocol_records import amqp_record
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app
@@ -15,6 +17,7 @@ from logcluster.cli.data.where import Where
 from logcluster.record.builder import build_batch
 
 ORDER: Any = SimpleNamespace(
+    topic="orders",
     key=b"k=1\xff",
     value=b'{"id": 42, "code": "7", "paid": true, "note": null, "price": 0.10, "big": 9007199254740993, '
     b'"customer": {"name": "Ren\\u00e9e", "http.status": 200}, "items": [{"sku": "a"}]}',
@@ -127,3 +130,26 @@ def test_a_closed_pipe_is_noticed_while_no_record_matches(cluster: FakeCluster, 
     monkeypatch.setattr(consume_module, "is_closed_pipe", lambda stream: asked.append(stream) or True)
     monkeypatch.setattr(consume_module, "POLL_MS", 600_000)
     assert run("b --where key=9 --until end").exit_code == 0 and asked
+
+
+@pytest.mark.parametrize(
+    ("condition", "is_met"),
+    [
+        ("header.attempt=48213", True),
+        ("header.attempt=4821", False),
+        ("header.x-death.0.reason~REJECT", True),
+        ("header.amqp.exchange=shop", True),
+        ("header.correlation_id=c-1", False),
+        ("properties.correlation_id=c-1", True),
+        ("properties.protocol!=amqp", False),
+        ("properties.reply_to~a", False),
+    ],
+)
+def test_conditions_read_decoded_properties(condition: str, is_met: bool) -> None:
+    record = amqp_record(headers={"attempt": 48213, "x-death": [{"reason": "rejected"}]}, correlation_id="c-1")
+    assert Where([condition]).matches(record) == is_met
+
+
+def test_an_unknown_property_is_refused() -> None:
+    with pytest.raises(typer.BadParameter, match="correlation_id"):
+        Where(["properties.correlationId=c-1"])
