@@ -14,10 +14,12 @@ from logcluster.apps.console.records.pacing import Turns
 from logcluster.client.fetching.stored_batches import FetchedBatches, OffsetRange
 from logcluster.client.fetching.topic_reader import TopicReader
 from logcluster.client.records import ConsumerRecord
+from logcluster.core.message.forms import message_json_line
+from logcluster.core.message.reading import may_have_protocol
 from logcluster.model.errors import LogClusterError, OffsetNotAvailable, OffsetOutOfRange
 from logcluster.model.limits import KIB
 from logcluster.model.printable import printable_json
-from logcluster.record.json_lines import headers_json, json_line
+from logcluster.record.json_lines import headers_json
 from logcluster.runtime.clock import Clock
 
 _FETCH_SIZE_BYTES: Final = 512 * KIB
@@ -74,7 +76,7 @@ def _defused(text: str) -> str:
 
 
 FORMATS: Final = {
-    "jsonl": ExportFormat("application/x-ndjson", b"", json_line, b"ERROR: this download is incomplete\n"),
+    "jsonl": ExportFormat("application/x-ndjson", b"", message_json_line, b"ERROR: this download is incomplete\n"),
     "csv": ExportFormat(
         "text/csv; charset=utf-8",
         # Without the byte order mark, Excel assumes a legacy encoding.
@@ -118,10 +120,19 @@ async def export(
                 raise OffsetNotAvailable(f"the leader has no records at offset {position} yet")
             for records in _matching(fetched, wanted, position, offsets.end):
                 if records:
-                    yield b"".join(map(line, records))
+                    yield await _lines(records, line, turns)
                 if turns.is_over:
                     await turns.next()
             position = fetched.next_offset
+
+
+async def _lines(records: Iterable[ConsumerRecord], line: Callable[[ConsumerRecord], bytes], turns: Turns) -> bytes:
+    lines = []
+    for record in records:
+        lines.append(line(record))
+        if may_have_protocol(record) and turns.is_over:  # properties can be slow to decode
+            await turns.next()
+    return b"".join(lines)
 
 
 def _matching(fetched: FetchedBatches, wanted: RecordFilter, begin: int, end: int) -> Iterable[list[ConsumerRecord]]:

@@ -1,7 +1,8 @@
 """Selects the records of a batch by key or by text.
 
 Pure. The text is never a pattern, so the cost is linear in the size of the batch. Most batches contain no match, and
-are rejected by one substring search of their bytes before any record is decoded.
+are rejected by one substring search of their bytes before any record is decoded. Only a text that decoding can
+produce, such as a number, is also searched in the decoded properties of AMQP, MQTT and SQS messages.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from logcluster.apps.console.records.properties import may_be_encoded, offsets_matching
 from logcluster.client.fetching.stored_batches import StoredBatch
 from logcluster.client.record_columns import NO_COLUMNS, RecordColumns
 from logcluster.record.needle import Needle
@@ -44,7 +46,13 @@ class RecordFilter:
         Raises:
             CorruptMessage: the batch is damaged.
         """
-        if self.hides(batch) or not self._may_match(batch):
+        if self.hides(batch):
+            return NO_COLUMNS, ()
+        payload = batch.payload() if self.is_search else b""
+        in_properties = self.needle is not None and self._searches_headers and may_be_encoded(self.needle, payload)
+        if (self.key is not None and self.key not in payload) or not (
+            self.needle is None or in_properties or self.needle.is_in(payload)
+        ):
             return NO_COLUMNS, ()
         columns = batch.columns()
         indexes: Sequence[int] = range(bisect_left(columns.offsets, begin), bisect_left(columns.offsets, end))
@@ -52,20 +60,22 @@ class RecordFilter:
             keys, key = columns.keys, self.key
             indexes = [index for index in indexes if keys[index] == key]
         if self.needle is not None:
-            indexes = sorted(set(self._containing(self.needle, columns, indexes)))
+            found = set(self._containing(self.needle, columns, indexes))
+            if in_properties:
+                others = (columns.part(index, index + 1).records()[0] for index in indexes if index not in found)
+                found |= {bisect_left(columns.offsets, offset) for offset in offsets_matching(others, self.needle)}
+            indexes = sorted(found)
         return columns, indexes
 
-    def _may_match(self, batch: StoredBatch) -> bool:
-        if not self.is_search:
-            return True
-        payload = batch.payload()
-        return (self.key is None or self.key in payload) and (self.needle is None or self.needle.is_in(payload))
+    @property
+    def _searches_headers(self) -> bool:
+        return self.field in {"all", "headers"}
 
     def _containing(self, needle: Needle, columns: RecordColumns, indexes: Sequence[int]) -> Iterable[int]:
         if self.field in {"all", "key"}:
             yield from needle.among(columns.keys, indexes)
         if self.field in {"all", "value"}:
             yield from needle.among(columns.values, indexes)
-        if self.field in {"all", "headers"} and columns.has_headers:
+        if self._searches_headers and columns.has_headers:
             headers = columns.headers
             yield from (index for index in indexes if needle.header(headers[index]) is not None)

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 from markupsafe import Markup
 
 from logcluster.apps.console.records.displays import Display, as_hex, as_json, as_text, is_binary, one_line
+from logcluster.apps.console.records.properties import described, described_retained, listed, listed_retained
 from logcluster.apps.console.records.rows import Excerpt, excerpt
 from logcluster.record.needle import Needle
 
@@ -65,5 +66,15 @@ def _html(display: Display) -> Markup:
 
 
 RECORD_FILTERS: Final[dict[str, Callable[..., Any]]] = {
-    one.__name__: one for one in (short_line, decoded_line, header_line, byte_views)
+    one.__name__: one
+    for one in (
+        short_line,
+        decoded_line,
+        header_line,
+        byte_views,
+        listed,
+        described,
+        listed_retained,
+        described_retained,
+    )
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from logcluster.apps.console.records.filters import RecordFilter
+from logcluster.apps.console.records.properties import listable, matching_property
 from logcluster.client.fetching.stored_batches import BatchState
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.limits import KIB
@@ -41,9 +42,11 @@ class Row(NamedTuple):
     value: Excerpt | None
     header_count: int
     matching_header: Excerpt | None
-    """`name: value` of a header that contains the searched text."""
+    """The name and value of a header or property that contains the searched text."""
     state: BatchState
     expires_at_ms: int | None
+    message: ConsumerRecord | None
+    """What its properties are decoded from, if the row is shown."""
 
 
 def excerpt(data: bytes | None, needle: Needle | None = None) -> Excerpt | None:
@@ -59,7 +62,7 @@ def excerpt(data: bytes | None, needle: Needle | None = None) -> Excerpt | None:
 def row_of(record: ConsumerRecord, state: BatchState, wanted: RecordFilter) -> Row:
     """The row of a record that passed the filter."""
     needle, field = wanted.needle, wanted.field
-    header = needle.header(record.headers) if needle is not None and field in {"all", "headers"} else None
+    header = _matching_header(record, needle) if needle is not None and field in {"all", "headers"} else None
     return Row(
         record.partition,
         record.offset,
@@ -67,7 +70,15 @@ def row_of(record: ConsumerRecord, state: BatchState, wanted: RecordFilter) -> R
         excerpt(record.key, needle if field in {"all", "key"} else None),
         excerpt(record.value, needle if field in {"all", "value"} else None),
         len(record.headers),
-        None if header is None else excerpt(header[0].encode() + b": " + (header[1] or b""), needle),
+        excerpt(header, needle),
         state,
         expiry_of(record.headers),
+        listable(record),
     )
+
+
+def _matching_header(record: ConsumerRecord, needle: Needle) -> bytes | None:
+    if (decoded := matching_property(record, needle)) is not None:
+        return decoded
+    header = needle.header(record.headers)
+    return None if header is None else header[0].encode() + b": " + (header[1] or b"")
