@@ -117,6 +117,7 @@ nav:
       - reference/mirror-maker.md
       - reference/client.md
       - reference/typed-values.md
+      - reference/message-properties.md
       - reference/worker.md
       - reference/pytest.md
       - reference/schemas.md
