@@ -53,7 +53,8 @@ def may_have_protocol(record: Stored) -> bool:
     if record.topic.startswith(TOPIC_PREFIX):
         return True
     return bool(record.headers) and any(
-        name.startswith(_PREFIXES) or name == _ORIGIN_HEADER for name, _ in record.headers
+        name.startswith(_PREFIXES) or (name == _ORIGIN_HEADER and _is_sqs_topic(value))
+        for name, value in record.headers
     )
 
 
@@ -70,7 +71,7 @@ def properties_of(record: Stored) -> MessageProperties:
         return found
     if mqtt.QOS_HEADER in own:
         return mqtt_properties(key, record.headers)
-    if is_in_sqs or cloud.ID_HEADER in own or (own.get(_ORIGIN_HEADER) or b"").startswith(TOPIC_PREFIX.encode()):
+    if is_in_sqs or cloud.ID_HEADER in own or _is_sqs_topic(own.get(_ORIGIN_HEADER)):
         return _of_sqs(record, key, own)
     if any(name.startswith("mqtt.") for name in own):
         return mqtt_properties(key, record.headers)
@@ -78,6 +79,10 @@ def properties_of(record: Stored) -> MessageProperties:
         content_type=_text(own.get("content-type")),
         headers={name: value if value is None else text_or_bytes(value) for name, value in own.items()},
     )
+
+
+def _is_sqs_topic(name: bytes | None) -> bool:
+    return name is not None and name.startswith(TOPIC_PREFIX.encode())
 
 
 def _of_amqp(key: bytes | None, headers: Headers, own: dict[str, bytes | None]) -> MessageProperties | None:

@@ -39,9 +39,12 @@ def cluster():
 
 
 async def first_record(cluster, topic):
-    async with logcluster.connect(cluster.bootstrap) as client, asyncio.timeout(60):
-        async with client.consumer(topic, start="earliest") as consumer:
-            return await anext(aiter(consumer))
+    async with (
+        asyncio.timeout(60),
+        logcluster.connect(cluster.bootstrap) as client,
+        client.consumer(topic, start="earliest") as consumer,
+    ):
+        return await anext(aiter(consumer))
 
 
 async def shown(page):
@@ -91,6 +94,9 @@ async def test_amqp_properties_reach_a_native_worker_and_its_dead_letter(cluster
     await page.goto("/topics/dlq.native/0/0")
     assert await shown(page) == facts
     await expect(page.get_by_text("no such order").first).to_be_visible()
+    await page.goto("/queues/native/dead-letters")
+    await expect(page.get_by_role("main")).to_contain_text("AMQP · attempt=48213")
+    await check_page(page)
 
 
 async def test_mqtt_properties_are_shown_in_the_log_and_on_the_retained_message(cluster, page):

@@ -69,7 +69,11 @@ def test_mqtt_retained_commands_list_and_delete(port, monkeypatch):
         device.connect()
         for topic, payload in ((b"a/1", b"\x1b[2J"), (b"a/2", b"\xff"), (b"a/3", b"x" * 2_000), (b"b", b"kept")):
             device.publish(topic, payload, retain=True)
+        assert "PROPERTIES" not in run("mqtt retained ls").stdout
+        device.publish(b"b", b"kept", retain=True, properties={Property.USER_PROPERTY: [("unit", "\u202eC")]})
+    assert facts("mqtt retained ls b")["messages"][0]["properties"]["headers"] == {"unit": "\u202eC"}
     table = run("mqtt retained ls").stdout
+    assert "unit=\\u202eC" in table
     assert "\x1b" not in table and "x..." in table
     _, binary, long = facts("mqtt retained ls a/+")["messages"]
     assert (binary["payload"], binary["payload_base64"], long["payload"]) == (None, "/w==", "x" * 2_000)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple
@@ -158,12 +158,15 @@ def listed_retained(message: RetainedMessage) -> str:
     return retained_summary(message, _SUMMARY_LENGTH_MAX)
 
 
-def _described(found: MessageProperties, unverified: Container[str], others: Headers) -> Described:
+def _described(found: MessageProperties, unverified: Iterable[str], others: Headers) -> Described:
     protocol = found.protocol or ""
+    remarks = dict.fromkeys(unverified, "not verified") | {
+        "exchange": "" if found.exchange else "(the default exchange)"
+    }
     entries = list(islice(header_entries(found), ENTRIES_MAX + 1))
     return Described(
         _PROTOCOLS[protocol],
-        [Shown(one.name, one.data, "not verified" if one.name in unverified else "") for one in field_entries(found)],
+        [Shown(one.name, one.data, remarks.get(one.name, "")) for one in field_entries(found)],
         _TITLES[protocol],
         [Shown(one.name, one.data, _type_of(one, found)) for one in entries[:ENTRIES_MAX]],
         len(entries) <= ENTRIES_MAX,

@@ -8,6 +8,7 @@ from typing import Final
 from logcluster.apps.console.fields import InvalidInput
 from logcluster.apps.console.pages.dead_letters.index import Entry
 from logcluster.apps.console.pages.dead_letters.scans import Scan, open_reader
+from logcluster.apps.console.records.properties import listable
 from logcluster.apps.console.records.rows import LISTED_SIZE_BYTES_MAX
 from logcluster.client.client import Client
 from logcluster.client.redrive.values import DeadLetter
@@ -77,8 +78,9 @@ def _shortened(data: bytes) -> bytes:
 def _excerpt(letter: DeadLetter) -> DeadLetter:
     record, history = letter.record, letter.history
     key, value = (data and _shortened(data) for data in (record.key, record.value))
+    message = listable(record)
     return DeadLetter(
-        record=record._replace(key=key, value=value, headers=[]),
+        record=record._replace(key=key, value=value, headers=[] if message is None else message.headers),
         history=history._replace(
             topic=history.topic[:TOPIC_NAME_LENGTH_MAX],
             reason=history.reason[:QUEUE_TEXT_LENGTH_MAX],
