@@ -84,7 +84,7 @@ async def test_declarations_keep_their_input_until_they_succeed(cluster, visitor
     ]
 
     (deletion,) = links(await visitor.get("/virtual-hosts"), "Delete…")
-    assert "1 queue and all their messages" in text_of(await visitor.confirm(deletion, 400, name="a"))
+    assert "It has 1 queue, 1 exchange and 1 policy" in text_of(await visitor.confirm(deletion, 400, name="a"))
     await visitor.confirm(deletion, name="a/b")
     assert "a/b" not in (await admin.routing.definitions()).virtual_hosts
 
@@ -260,7 +260,7 @@ async def test_forms_act_as_the_user_and_tell_hidden_from_absent(cluster, visito
     await asyncio.sleep(2)
     await visitor.log_in("ann", "ann-password")
     page = await visitor.get("/exchanges/%2F/mine")
-    assert [len(links(page, label)) for label in ("Publish", "Bind", "Delete…")] == [1, 0, 0]
+    assert [len(links(page, label)) for label in ("Publish…", "Bind…", "Delete…")] == [1, 0, 0]
     assert "secret" not in (await visitor.get("/publish")).text
     assert "It was routed" in text_of(await visitor.confirm("/publish", exchange="mine"))
     assert "kept</textarea>" in (await visitor.confirm("/publish", 403, routing_key="secret", body="kept")).text
@@ -293,3 +293,15 @@ async def test_a_refusal_of_the_registry_is_not_shown_as_an_empty_list(cluster, 
     ):
         assert "You do not have permission to see the schemas" in text_of(await visitor.get("/schemas"))
         assert (await visitor.get("/schemas/orders-value")).status_code == 403
+
+
+@scenario
+async def test_the_topic_of_a_queue_names_it_and_offers_only_what_can_be_changed(cluster, visitor, admin):
+    topic = (await admin.routing.declare_queue(NamedQueue(name="audit log/EU"))).topic
+    for path in (f"/topics/{topic}", f"/topics/{topic}/delete", f"/topics/{topic}/settings"):
+        page = await visitor.get(path)
+        assert "AMQP queue audit log/EU" in text_of(page), path
+    offered = [len(links(page, label)) for label in ("Add partitions", "cleanup.policy", "min.insync.replicas")]
+    assert offered == [0, 0, 1]
+    await admin.create_topic("_schemas", partitions=1)
+    assert "registry stops working" in text_of(await visitor.get("/topics/_schemas/add-partitions"))

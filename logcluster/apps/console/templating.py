@@ -15,6 +15,7 @@ from logcluster.apps.console.formats import FILTERS, visible
 from logcluster.apps.console.records.markup import RECORD_FILTERS
 from logcluster.apps.routing.entries import arguments_digest
 from logcluster.apps.routing.table_text import pairs_of
+from logcluster.model.routing.holding import is_holding_topic
 
 if TYPE_CHECKING:
     from logcluster.apps.console.visit import Visit
@@ -48,6 +49,7 @@ class Templates:
         environment.filters.update(FILTERS)
         environment.filters.update(RECORD_FILTERS)
         environment.tests["denial"] = is_denial
+        environment.tests["holding_topic"] = is_holding_topic
         environment.globals.update(
             visit=_CurrentVisit(),
             url=lambda *segments, **query: _visit.get().url(*segments, **query),
@@ -55,7 +57,7 @@ class Templates:
             chart_of=chart_of,
             arguments=pairs_of,
             arguments_digest=arguments_digest,
-            version=__version__,
+            product_version=__version__,
         )
         environment.globals["ui"] = environment.get_template("ui.html").module
 

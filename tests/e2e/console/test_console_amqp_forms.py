@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from urllib.parse import urlsplit
 
 import aio_pika
 import pytest
@@ -35,13 +36,15 @@ async def test_from_a_new_exchange_to_a_consumer_whose_connection_is_closed(clus
 
     await page.goto("/declare-queue")
     await submit("Declare queue", "Declared queue", Name=queue)
+    await page.goto("/topics?q=log/EU")
+    await expect(main).to_contain_text(f"AMQP queue {queue}")
     await page.goto("/exchanges")
     await follow("Declare exchange")
     await submit("Declare exchange", "Declared exchange", Name=MARKUP)
     exchange_url = page.url
-    await follow("Bind")
+    await follow("Bind…")
     await submit("Bind", "Bound queue", Destination=queue, Routing_key="eu")
-    await follow("Publish")
+    await follow("Publish…")
     await submit("Publish", "was not routed", Routing_key="us", Body=MARKUP, Headers="attempt=2")
     await submit("Publish", "It was routed", Routing_key="eu")
 
@@ -72,3 +75,12 @@ async def test_from_a_new_exchange_to_a_consumer_whose_connection_is_closed(clus
     await page.goto("/queues/mailers/policy")
     await submit("Save policy", "Changed queue.retry.backoff.ms.", First_delay="90s")
     await expect(main.get_by_label("First delay")).to_have_value("1 minute 30 seconds")
+
+
+async def test_a_broker_shows_its_amqp_address_and_the_menu_fits_a_low_window(cluster, page):
+    await page.set_viewport_size({"width": 1280, "height": 600})
+    await page.goto("/brokers/0")
+    await expect(page.get_by_role("main")).to_contain_text(f":{urlsplit(cluster.amqp_urls[0]).port}")
+    await page.goto("/quotas")
+    await expect(page.get_by_role("link", name="Quotas")).to_be_in_viewport()
+    await expect(page.get_by_role("button", name="Switch between light and dark")).to_be_in_viewport()

@@ -62,6 +62,12 @@ class Seen:
     async def node_status(self, _broker_id):
         return None
 
+    async def describe_settings(self, **_filter):
+        return None
+
+    def queue_title(self, group):
+        return group
+
     async def attempt(self, call, **_options):
         return Outcome(await call)
 
@@ -73,7 +79,7 @@ class Seen:
             url=lambda *segments, **_query: "/" + "/".join(map(str, segments)), here=lambda **_query: "", theme="",
             query=self.query, section="", csrf_token="", options=SimpleNamespace(is_read_only=False),
             caller=SimpleNamespace(rights_apply=not self.view.sees_all, is_super=False, principal="mon"),
-            request=SimpleNamespace(method="GET"), queue_title=str,
+            request=SimpleNamespace(method="GET"), queue_title=str, queue_names={},
         )  # fmt: skip
         self.html = TEMPLATES.render(visit, name, {"notice": "", **values})
         return " ".join(re.sub(r"<[^>]+>", " ", self.html).split())

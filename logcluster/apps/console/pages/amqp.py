@@ -9,18 +9,18 @@ from typing import Any, Final
 from starlette.responses import Response
 
 from logcluster.apps.console.context import Context
+from logcluster.apps.console.pages.catalog.forms import LISTING_TIMEOUT_MS, absent
 from logcluster.apps.console.paging import Page, listing, page_of
 from logcluster.apps.console.routing import Routes
 from logcluster.apps.routing.comparison import predeclared
 from logcluster.apps.routing.entries import EntryKey, ends_of, key_of
 from logcluster.client.admin.routing import DefinitionListing
-from logcluster.model.errors import NotFound
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.model.routing.entries import resource_name
+from logcluster.model.routing.entries import DELAYED_MESSAGE, resource_name
+from logcluster.model.routing.holding import holding_topic
 
 LIVE_ENTRIES_MAX: Final = 2_000
 """Each refresh reads all definitions, so the pages of a larger catalog do not refresh themselves."""
-LISTING_TIMEOUT_MS: Final = 10_000
 
 routes = Routes()
 
@@ -33,10 +33,6 @@ def _render(ctx: Context, template: str, found: DefinitionListing | None, **valu
         live=size <= LIVE_ENTRIES_MAX or "manual",
         **values,
     )
-
-
-def _absent(key: EntryKey, found: DefinitionListing) -> NotFound:
-    return NotFound(f"{key} does not exist" + (", or you may not see it" if found.is_partial else ""))
 
 
 @routes.get("/exchanges")
@@ -65,7 +61,7 @@ async def one_exchange(ctx: Context, virtual_host: str, name: str) -> Response:
     found, key = await ctx.client.admin.routing.definitions(virtual_host), EntryKey("exchange", virtual_host, name)
     exchange = next((one for one in found.exchanges if one.name == name), None) or predeclared(key)
     if exchange is None:
-        raise _absent(key, found)
+        raise absent(key, found)
     page = listing(
         (binding for binding in found.bindings if binding.source == name),
         ctx.query,
@@ -73,7 +69,8 @@ async def one_exchange(ctx: Context, virtual_host: str, name: str) -> Response:
         columns={"destination": lambda one: one.destination, "key": lambda one: one.routing_key},
         default_sort="destination",
     )
-    may = partial(ctx.may, resource_type=ResourceType.TOPIC, name=resource_name(virtual_host, name))
+    resource = resource_name(virtual_host, name)
+    may = partial(ctx.may, resource_type=ResourceType.TOPIC, name=resource)
     return _render(
         ctx,
         "exchange",
@@ -81,6 +78,8 @@ async def one_exchange(ctx: Context, virtual_host: str, name: str) -> Response:
         exchange=exchange,
         page=page,
         sources=_bindings_to(ctx, key, found),
+        resource=resource,
+        holding_topic=holding_topic(exchange) if exchange.type == DELAYED_MESSAGE else None,
         may_publish=not exchange.is_internal and await may(AclOperation.WRITE),
         may_bind=not ctx.is_read_only and await may(AclOperation.READ),
         may_delete=predeclared(key) is None and await may(AclOperation.DELETE),

@@ -124,17 +124,30 @@ def _about(ctx: Context, observation: Observation, broker_id: int) -> dict[str, 
 async def broker(ctx: Context, broker_id: int) -> Response:
     observation = await ctx.monitor.latest()
     snapshot, about = observation.snapshot, _about(ctx, observation, broker_id)
-    status = None
-    if snapshot.rights.describes_cluster and about["broker"].reachable and observation.error is None:
+    status, is_reachable = None, about["broker"].reachable and observation.error is None
+    if snapshot.rights.describes_cluster and is_reachable:
         status = (await ctx.attempt(ctx.client.admin.node_status(broker_id), timeout_ms=STATUS_TIMEOUT_MS)).value
     own = [check for check in observation.checks if check.subject in (f"broker {broker_id}", f"node {broker_id}")]
     return ctx.render(
         "brokers/broker.html",
         **about,
         node=status,
+        ports=await _protocol_ports(ctx, broker_id) if snapshot.rights.describes_settings and is_reachable else [],
         findings=health_of(own, observation.view).findings,
         moves=_moves(ctx, [move for move in snapshot.moves or () if broker_id in (*move.adding, *move.removing)]),
     )
+
+
+async def _protocol_ports(ctx: Context, broker_id: int) -> list[tuple[str, int]]:
+    """The ports that the metadata lacks, from the broker's settings. Those that are unknown are omitted."""
+    call = ctx.client.admin.describe_settings(broker_id=broker_id)
+    found = (await ctx.attempt(call, timeout_ms=STATUS_TIMEOUT_MS)).value
+    settings = {} if found is None else found.settings
+    return [
+        (label, int(str(facts.nodes[broker_id].value)))
+        for label in ("AMQP", "MQTT", "SQS")
+        if (facts := settings.get(f"listeners.{label.lower()}_port")) and broker_id in facts.nodes
+    ]
 
 
 @routes.get("/brokers/{broker_id:int}/partitions")

@@ -9,14 +9,15 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import Fields, InvalidInput
+from logcluster.apps.console.pages.queue_names import name_of
 from logcluster.apps.console.pages.topics.setting_values import choices_of, editable_value, parse_setting
 from logcluster.apps.console.routing import Routes
-from logcluster.client.admin.dead_letter_topics import is_amqp_queue, is_cloud_queue
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.errors import InvalidConfig
+from logcluster.model.queue_names import QueueName
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.model.routing.entries import NamedQueue
+from logcluster.model.routing.entries import AppliedPolicy
 
 SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "Retries": {
@@ -78,20 +79,17 @@ def _edited(form: Fields) -> dict[str, str | None]:
 
 
 async def _form(ctx: Context, group: str, outcome: Outcome[Response]) -> Response:
-    admin = ctx.client.admin
-    is_amqp = await is_amqp_queue(admin, group)
-    if is_amqp or await is_cloud_queue(admin, group):
-        queue = await _amqp_queue(ctx, group) if is_amqp else None
+    if (name := await name_of(ctx, group)).protocol != "native":
         return ctx.render(
             "policies/named_queue.html",
             status=outcome.status,
             error=outcome.error,
-            group=group,
-            is_amqp=is_amqp,
-            queue=queue,
-            pattern=queue and _exact_pattern(queue.name),
+            name=name,
+            policy=await _applied_policy(ctx, name) if name.protocol == "amqp" else None,
+            pattern=_exact_pattern(name.name),
+            may_change=await ctx.may(AclOperation.ALTER, ResourceType.CLUSTER),
         )
-    config = await admin.describe_group_config(group)
+    config = await ctx.client.admin.describe_group_config(group)
     stored = {key: "" if entry.is_default else editable_value(key, entry.value) for key, entry in config.items()}
     return ctx.render(
         "policies/queue.html",
@@ -109,9 +107,9 @@ async def _form(ctx: Context, group: str, outcome: Outcome[Response]) -> Respons
     )
 
 
-async def _amqp_queue(ctx: Context, group: str) -> NamedQueue | None:
-    found = (await ctx.attempt(ctx.client.admin.routing.definitions(with_bindings=False))).value
-    return next((queue for queue in found.queues if queue.topic == group), None) if found else None
+async def _applied_policy(ctx: Context, name: QueueName) -> AppliedPolicy | None:
+    found = await ctx.client.admin.routing.definitions(name.virtual_host, with_bindings=False, name=name.name)
+    return next((queue.policy for queue in found.queues if queue.name == name.name), None)
 
 
 def _exact_pattern(name: str) -> str:

@@ -77,6 +77,7 @@ async def _matching_recurring(ctx: Context) -> list[RecurringSchedule]:
 async def all_schedules(ctx: Context) -> Response:
     """Brokers list delayed records only by partition, so a large cluster is searched a part at a time."""
     observation = await ctx.monitor.latest()
+    ctx.visit.queue_names = observation.snapshot.queue_directory.names
     names, skipped, total = topics_to_scan(
         observation.snapshot.topics.values(), text=ctx.query.text("q"), after=ctx.query.text("after")
     )

@@ -94,6 +94,6 @@ for (const form of document.querySelectorAll("form[data-preview]")) {
 }
 
 keepUpToDate();
-// On a phone, the menu scrolls sideways.
+// The menu scrolls sideways on a phone, and downward in a low window.
 const entry = document.querySelector(".sidebar [aria-current]");
-entry?.parentElement.scrollTo({ left: entry.offsetLeft - innerWidth / 2 + entry.offsetWidth / 2 });
+entry?.parentElement.scrollTo({ left: entry.offsetLeft - innerWidth / 2 + entry.offsetWidth / 2, top: entry.offsetTop - innerHeight / 2 });

@@ -7,7 +7,7 @@ from starlette.responses import Response
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import InvalidInput
 from logcluster.apps.console.pages.schedules import may_have_schedules
-from logcluster.apps.console.pages.topics.lookups import contents, recreated
+from logcluster.apps.console.pages.topics.lookups import contents, recreated, stored_queue
 from logcluster.apps.console.pages.topics.readers import current_readers
 from logcluster.apps.console.routing import Routes
 from logcluster.model.errors import UnknownTopicId
@@ -48,6 +48,7 @@ async def _preview(ctx: Context, topic: str, outcome: Outcome[None]) -> Response
             error=outcome.error,
             topic=topic,
             facts=facts,
+            queue=await stored_queue(ctx, topic),
             contents=held,
             readers=await readers,
             scheduled_count=(await scheduled).value,

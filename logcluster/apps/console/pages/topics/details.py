@@ -5,7 +5,7 @@ from __future__ import annotations
 from starlette.responses import Response
 
 from logcluster.apps.console.context import Context
-from logcluster.apps.console.pages.topics.lookups import contents
+from logcluster.apps.console.pages.topics.lookups import contents, stored_queue
 from logcluster.apps.console.pages.topics.partitions import STATES, topic_state
 from logcluster.apps.console.pages.topics.readers import observed_readers
 from logcluster.apps.console.paging import listing, page_of
@@ -48,6 +48,7 @@ async def overview(ctx: Context, topic: str) -> Response:
         "topics/overview.html",
         topic=topic,
         facts=facts,
+        queue=await stored_queue(ctx, topic),
         state=topic_state(facts, unreachable_ids),
         state_of=lambda row: row.shown_state(unreachable_ids),
         troubled=[row for row in held.rows if row.problems],

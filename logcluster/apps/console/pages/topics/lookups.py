@@ -6,9 +6,12 @@ from typing import Final
 
 from logcluster.apps.console.context import Context
 from logcluster.apps.console.fields import InvalidInput
+from logcluster.apps.console.pages.queue_names import name_of
 from logcluster.apps.console.pages.topics.partitions import Contents, contents_of
 from logcluster.client.admin.descriptions import ReplicaFacts
 from logcluster.client.metadata_cache import TopicFacts
+from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
+from logcluster.model.queue_names import QueueName
 from logcluster.runtime.fan_out import fan_out
 
 BROKER_TIMEOUT_MS: Final = 2_000
@@ -25,6 +28,12 @@ async def contents(ctx: Context, topic: TopicFacts) -> Contents:
     brokers = {member for one in topic.partitions for member in one.replicas if member not in one.offline_replicas}
     answers = await fan_out(ask, sorted(brokers), limit=BROKERS_AT_A_TIME)
     return contents_of(topic, (replica for answer in answers for replica in answer))
+
+
+async def stored_queue(ctx: Context, topic: str) -> QueueName | None:
+    """The AMQP or SQS queue whose messages are in a topic."""
+    name = await name_of(ctx, topic) if topic.startswith(NAMED_QUEUE_PREFIXES) else None
+    return None if name is None or name.protocol == "native" or name.is_exclusive else name
 
 
 async def previewed_topic(ctx: Context, name: str) -> TopicFacts:

@@ -57,7 +57,7 @@ def observed_readers(observation: Observation, topic: str) -> Readers:
             continue
         clients = depth = None
         if (facts := queue.facts) is not None:
-            clients = len(facts.sessions)
+            clients = facts.consumer_count
             if all(name.topic != topic for name in facts.failures):
                 depth = sum(one.depth for one in facts.partitions if one.topic == topic)
         found.rows.append(Reader(kind="queue", name=queue.group, clients=clients, backlog=depth))

@@ -17,6 +17,7 @@ from logcluster.client.admin.descriptions import is_compacted
 from logcluster.client.admin.moves import MoveFacts
 from logcluster.client.admin.replica_choice import choose_replicas
 from logcluster.client.metadata_cache import TopicFacts
+from logcluster.model.internal_topics import SCHEMAS_TOPIC
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX
 from logcluster.model.units import parse_size_bytes
 
@@ -53,6 +54,7 @@ async def _partitions_form(ctx: Context, topic: str, outcome: Outcome[int]) -> R
         error=outcome.error,
         topic=topic,
         facts=facts,
+        is_registry=topic == SCHEMAS_TOPIC,
         is_compacted=config is not None and is_compacted(config),
     )
 

@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import Fields, InvalidInput
-from logcluster.apps.console.pages.topics.lookups import contents, previewed_topic
+from logcluster.apps.console.pages.topics.lookups import contents, previewed_topic, stored_queue
 from logcluster.apps.console.pages.topics.setting_effects import Effects, effects_of, review_token
 from logcluster.apps.console.pages.topics.setting_values import (
     choices_of,
@@ -21,6 +21,7 @@ from logcluster.apps.console.routing import Routes
 from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.client.records import Timestamp
+from logcluster.core.metadata.named_queues import is_fixed_key
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.rights import AclOperation, ResourceType
@@ -41,15 +42,18 @@ class _Change:
 async def settings(ctx: Context, topic: str) -> Response:
     facts = await ctx.client.admin.describe_topic(topic)
     config = await ctx.attempt(ctx.client.admin.describe_config(topic))
+    queue = await stored_queue(ctx, topic)
     return ctx.render(
         "topics/settings.html",
+        queue=queue,
+        fixed_keys={key for key in config.value or () if queue and is_fixed_key(topic, key)},
         topic=topic,
         facts=facts,
         error=config.error,
         entries=sorted((config.value or {}).values(), key=lambda entry: (entry.is_default, entry.key)),
         human_value=human_value,
         may_change=await ctx.may(AclOperation.ALTER_CONFIGS, ResourceType.TOPIC, topic),
-        may_grow=not facts.is_internal and await ctx.may(AclOperation.ALTER, ResourceType.TOPIC, topic),
+        may_grow=not (facts.is_internal or queue) and await ctx.may(AclOperation.ALTER, ResourceType.TOPIC, topic),
         may_move=await ctx.may(AclOperation.ALTER, ResourceType.CLUSTER),
         may_delete=not facts.is_internal and await ctx.may(AclOperation.DELETE, ResourceType.TOPIC, topic),
     )

@@ -17,6 +17,7 @@ routes = Routes()
 @routes.get("/topics")
 async def topics(ctx: Context) -> Response:
     observation = await ctx.monitor.latest()
+    ctx.visit.queue_names = observation.snapshot.queue_directory.names
     with_internal = ctx.query.flag("internal")
     rows = [row for row in observation.view.topics if with_internal or not row.internal]
     facts, unreachable_ids = observation.snapshot.topics, observation.snapshot.unreachable_ids
@@ -31,7 +32,7 @@ async def topics(ctx: Context) -> Response:
     page = listing(
         rows,
         ctx.query,
-        text=lambda row: row.topic,
+        text=lambda row: f"{row.topic} {ctx.visit.queue_title(row.topic)}",
         columns={
             "name": lambda row: row.topic,
             "partitions": lambda row: row.partitions,
