@@ -173,6 +173,7 @@ def test_the_console_works_alike_for_every_protocol(play, name, group, failed):
             listed = await read("/queues")
             assert f"{name} {group[:4].strip('.').upper()} No consumers 1" in listed and "Working" not in listed
             assert AUDIT in await read("/dead-letters") and AUDIT in await read("/")
+            assert f"queue {name}" in await read("/topics") and f"queue {name}" in await read(f"/topics/{group}")
             assert "exclusive" in await read("/amqp-queues/%2F/replies")
             assert f"{name} No consumers" in await read("/queues/" + name.replace("/", "%2F"))
 

@@ -303,3 +303,18 @@ async def test_a_dead_letter_that_cannot_be_removed_is_not_reported_as_settled(c
     with mock.patch.object(QueueAdmin, "decide", side_effect=errors.InvalidRecordState("not reached")):  # noqa: SIM117
         with pytest.raises(errors.InvalidRecordState, match="could not be removed"):
             await client.dead_letters.purge("sqs.q")
+
+
+@pytest.mark.parametrize(("victim", "after_ms"), [("sqs.q", 1_003), ("sqs.dead", 1_008), ("sqs.dead", 2_002)])
+def test_a_redrive_loses_and_repeats_nothing_when_a_leader_crashes(victim, after_ms):
+    async def script(cluster, client):
+        await fail_in_sqs(cluster, "q", range(30))
+        redriving = asyncio.ensure_future(client.dead_letters.redrive("sqs.q", rate=10))
+        await cluster.world.sleep_ms(after_ms)
+        leader_id = cluster.image().topic_by_name(victim).partitions[0].leader_id
+        cluster.nodes[leader_id].crash()
+        assert (await redriving).count == 30
+        via = (leader_id + 1) % 3
+        assert (await cluster.drain("q", via=via), await cluster.drain("dead", via=via)) == (list(range(30)), [])
+
+    scenario(script, brokers=3)()
