@@ -2,7 +2,7 @@
 
 The checksum of a batch does not cover its base offset, length or leader epoch. A stored batch is therefore valid if its
 checksum matches, it starts where the previous one ended, and its leader epoch agrees with the log's epoch history.
-After a gap, the previous batch says too little, so the batch must also end before the next one starts.
+In a log with gaps, a batch may start later if it ends before the next one starts. Between `fillers`, it never can.
 
 A scan stops at the first bytes that are not the expected batch, and records why. `recovery` decides whether that is the
 end of the log, a torn tail or damage; `find_batch_after` checks for it whether a valid batch follows.
@@ -17,18 +17,19 @@ from typing import Final, NamedTuple
 
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.errors import CorruptLog, CorruptMessage, UnsupportedVersion
-from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB
+from logcluster.model.limits import MIB
 from logcluster.record.batch import HEADER_SIZE_BYTES, BatchHeader, check_crc, iterate_headers, read_header
 from logcluster.record.checksum import crc32c
 from logcluster.record.control import ControlRecord, read_marker
 from logcluster.record.header import ATTRIBUTES_POSITION, CONTROL_FLAG, MAGIC
 from logcluster.storage.filesystem import File
+from logcluster.storage.fillers import NO_EPOCH, is_filler
 
 CHUNK_SIZE_BYTES: Final = 1 * MIB
 OFFSET_MAX: Final = 2**63 - 1
 _LOCATION: Final = struct.Struct(">qi11xi")
 """Base offset and length, then (after epoch, magic, checksum and attributes) the last offset delta."""
-_BASE_OFFSET: Final = struct.Struct(">q")
+_BASE_OFFSET_SIZE_BYTES: Final = 8
 _PREFIX_SIZE_BYTES: Final = 12
 _ATTRIBUTES: Final = struct.Struct(">8xi9xh")
 """Length and attributes."""
@@ -106,42 +107,51 @@ def whole_batches(data: bytes) -> list[BatchHeader]:
 
 
 def misplacement(
-    header: BatchHeader, expected_offset: int, *, allow_gaps: bool, segment_end: int = OFFSET_MAX
+    header: BatchHeader,
+    expected_offset: int,
+    file: File,
+    data: memoryview,
+    *,
+    position: int,
+    end_position: int,
+    allow_gaps: bool,
+    segment_end: int,
 ) -> str | None:
-    """What is wrong with a batch that stands where `expected_offset` is due; None when nothing is."""
+    """Return the problem if the batch at `position` does not belong where `expected_offset` is due.
+
+    A batch that reaches into the next one is reported itself. The next batch would be found out of order, but only
+    after this one had been served or kept in its place.
+
+    Args:
+        data: what has been read from `position` on.
+    """
     base_offset = header.base_offset
     if base_offset == expected_offset:
         return None
-    if allow_gaps and base_offset > expected_offset:
-        is_within = header.next_offset <= segment_end
-        return None if is_within else f"offset {base_offset} follows a gap, but gaps end before {segment_end}"
     if base_offset < expected_offset:
         return f"offset {base_offset} is out of order: it follows offset {expected_offset - 1}"
-    return f"found offset {base_offset}, expected {expected_offset}"
-
-
-def overlap(
-    header: BatchHeader, expected_offset: int, file: File, *, position: int, end_position: int, data: memoryview
-) -> str | None:
-    """Return the problem if a batch that follows a gap reaches into the next one.
-
-    The next batch would be found out of order, but only after this one had been served or kept in its place.
-
-    Args:
-        position: of the batch in the file.
-        data: what has been read from `position` on.
-    """
+    if not allow_gaps:
+        return f"found offset {base_offset}, expected {expected_offset}"
+    if header.next_offset > segment_end:
+        return f"offset {base_offset} follows a gap, but gaps end before {segment_end}"
     size_bytes = header.size_bytes
-    if header.base_offset == expected_offset or position + size_bytes + HEADER_SIZE_BYTES > end_position:
+    if position + size_bytes + HEADER_SIZE_BYTES > end_position:
         return None
-    field = data[size_bytes : size_bytes + _BASE_OFFSET.size].tobytes()
-    if len(field) < _BASE_OFFSET.size:
-        field = file.read_at(position + size_bytes, _BASE_OFFSET.size)
+    field = data[size_bytes : size_bytes + _BASE_OFFSET_SIZE_BYTES].tobytes()
+    if len(field) < _BASE_OFFSET_SIZE_BYTES:
+        field = file.read_at(position + size_bytes, _BASE_OFFSET_SIZE_BYTES)
     following = int.from_bytes(field, "big")
     # Anything lower is wrong wherever this batch belongs, such as the zeros of a torn write.
     if expected_offset + header.last_offset_delta < following < header.next_offset:
-        return f"offset {header.base_offset} follows a gap, and overlaps the next batch at offset {following}"
+        return f"offset {base_offset} follows a gap, and overlaps the next batch at offset {following}"
     return None
+
+
+def wrong_end(end_offset: int, segment_end: int) -> str | None:
+    """Return the problem if the batches of a segment end elsewhere than the segment does."""
+    if end_offset == segment_end:
+        return None
+    return f"the segment ends before offset {end_offset}, expected {segment_end}"
 
 
 def wrong_epoch(header: BatchHeader, epochs: LeaderEpochHistory) -> str | None:
@@ -150,7 +160,7 @@ def wrong_epoch(header: BatchHeader, epochs: LeaderEpochHistory) -> str | None:
     The last offset is looked up, because the history may begin in the middle of a batch, at the log start.
     """
     known = epochs.epoch_at(header.last_offset)
-    if known is None or known == header.leader_epoch:
+    if known is None or known == header.leader_epoch or is_filler(header):
         return None
     return f"offset {header.base_offset} has leader epoch {header.leader_epoch}, but the epoch history has {known}"
 
@@ -162,13 +172,13 @@ def pass_sound(
     *,
     end_position: int,
     end_offset: int,
-    allow_gaps: bool,
     epochs: LeaderEpochHistory,
+    fillers: list[int],
 ) -> tuple[int, int]:
     """Pass over batches that are sound and all that they should be; returns the position and offset that follow.
 
     What it stops at may be sound as well: whoever looks closer finds out, and can say what is wrong. Most reads are of
-    many small batches, one like the other.
+    many small batches, one like the other. It stops at a gap, and adds the positions of the fillers to `fillers`.
     """
     epoch, end_offset = epochs.span_at(expected_offset, end_offset)
     last_position = end_position - HEADER_SIZE_BYTES
@@ -177,8 +187,8 @@ def pass_sound(
         following = position + _PREFIX_SIZE_BYTES + length
         next_offset = base_offset + last_offset_delta + 1
         if (
-            next_offset > end_offset
-            or leader_epoch != epoch
+            base_offset != expected_offset
+            or next_offset > end_offset
             or magic != MAGIC
             or not 0 <= count <= last_offset_delta + 1
             or last_offset_delta < 0
@@ -186,19 +196,16 @@ def pass_sound(
             or crc32c(data[position + ATTRIBUTES_POSITION : following]) != crc
         ):
             break
-        if base_offset != expected_offset and not (
-            allow_gaps
-            and base_offset > expected_offset
-            and following <= last_position
-            and next_offset <= _BASE_OFFSET.unpack_from(data, following)[0]
-        ):
-            break
+        if leader_epoch != epoch:
+            if leader_epoch != NO_EPOCH or count:
+                break
+            fillers.append(position)
         position, expected_offset = following, next_offset
     return position, expected_offset
 
 
 class BatchScan:
-    """Iterates over the batches of a file from a given position, and records why it stopped.
+    """Iterates over the batches of a file from a given position, including fillers, and records why it stopped.
 
     Args:
         end_position: the scan does not read beyond it.
@@ -294,18 +301,17 @@ class BatchScan:
             return f"a batch of {header.size_bytes} bytes is truncated"
         if self._verify and not check_crc(chunk, position, header):
             return "a batch has an invalid checksum"
-        allow_gaps = self._allow_gaps and not self._is_indexed
-        problem = misplacement(header, self.expected_offset, allow_gaps=allow_gaps, segment_end=self._segment_end)
+        problem = misplacement(
+            header,
+            self.expected_offset,
+            self._file,
+            chunk[position:],
+            position=self.position,
+            end_position=self._end_position,
+            allow_gaps=self._allow_gaps and not self._is_indexed,
+            segment_end=self._segment_end,
+        )
         self._is_indexed = False
-        if problem is None and allow_gaps:
-            problem = overlap(
-                header,
-                self.expected_offset,
-                self._file,
-                position=self.position,
-                end_position=self._end_position,
-                data=chunk[position:],
-            )
         if problem is None and self._epochs is not None and header.base_offset < self._epochs_below:
             problem = wrong_epoch(header, self._epochs)
         return problem
@@ -319,19 +325,19 @@ def find_batch_after(file: File, *, position: int, end_position: int, offset_min
         if chunk.count(0) != len(chunk):
             for match in _CANDIDATE.finditer(chunk):
                 start = match.start()
-                base_offset, length = struct.unpack_from(">qi", chunk, start)
-                size_bytes = length + _PREFIX_SIZE_BYTES
-                if base_offset < offset_min or not HEADER_SIZE_BYTES <= size_bytes <= BATCH_SIZE_BYTES_MAX:
-                    continue
-                if position + start + size_bytes <= end_position and _is_sound(file, position + start, size_bytes):
+                base_offset = int.from_bytes(chunk[start : start + _BASE_OFFSET_SIZE_BYTES], "big")
+                if base_offset >= offset_min and is_whole_batch(file, position + start, end_position):
                     return position + start
         position += CHUNK_SIZE_BYTES
     return None
 
 
-def _is_sound(file: File, position: int, size_bytes: int) -> bool:
-    data = file.read_at(position, size_bytes)
+def is_whole_batch(file: File, position: int, end_position: int) -> bool:
+    """Whether a batch with a valid checksum starts at `position`, whatever its offset. A kill cannot have torn it."""
+    stored = file.read_at(position, HEADER_SIZE_BYTES)
     try:
-        return check_crc(data, 0, read_header(data))
+        header = read_header(bytes(_BASE_OFFSET_SIZE_BYTES) + stored[_BASE_OFFSET_SIZE_BYTES:])
     except (CorruptMessage, UnsupportedVersion):
         return False
+    size_bytes = header.size_bytes
+    return position + size_bytes <= end_position and check_crc(file.read_at(position, size_bytes), 0, header)

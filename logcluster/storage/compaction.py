@@ -21,7 +21,7 @@ the old ones did. Only data below the recovery point is compacted.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
@@ -35,9 +35,11 @@ from logcluster.record.committed import AbortedFilter
 from logcluster.record.control import read_marker
 from logcluster.record.selection import select_records
 from logcluster.runtime.failpoints import failpoint
+from logcluster.storage.batch_scan import wrong_end
 from logcluster.storage.compaction_state import CompactionMemory
 from logcluster.storage.disk_space import is_disk_full
 from logcluster.storage.filesystem import File, Filesystem
+from logcluster.storage.fillers import build_fillers, is_filler
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_files import LogFiles
 from logcluster.storage.log_health import LogHealth
@@ -173,7 +175,7 @@ class LogCompaction:
         segments = self._files.settled_segments()
         facts = self._health.on_disk(lambda: facts_of(segments, now_ms()))
         state = self._health.on_disk(lambda: self._memory.state)
-        plan = plan_pass(facts, state, policy, below_offset=below_offset, now_ms=now_ms())
+        plan = plan_pass(facts, state, policy, below_offset=below_offset, now_ms=now_ms(), fills_gaps=config.fills_gaps)
         if plan is None:
             return None
         try:
@@ -293,6 +295,7 @@ class CompactionPass:
         for begin, end in groups:
             yield from self._rewrite(self._segments[begin:end])
         state = self._memory.state.after_pass(end_offset, self._request.now_ms(), self.plan.delete_retention_ms)
+        state = replace(state, is_filled=self._config.fills_gaps)
         self._memory.prepare(state)
         yield Turn.OWNER
         self._check_current(())
@@ -400,7 +403,7 @@ class CompactionPass:
             raise _placed(error, segment, header) from error
 
     def _batches(self, segment: Segment) -> Iterator[tuple[BatchHeader | None, bytes]]:
-        """All batches of a segment, verified; between them, without a header, places where a turn may end."""
+        """The verified batches of a segment, except fillers; an item without a header may end a turn."""
         self._check_current((segment,))
         file = segment.open_for_read()
         cost = 0
@@ -408,7 +411,8 @@ class CompactionPass:
             scan = segment.scan(file, epochs=self._epochs)
             for position, header in scan:
                 begin = position - scan.chunk_position
-                yield header, bytes(scan.chunk[begin : begin + header.size_bytes])
+                if not is_filler(header):
+                    yield header, bytes(scan.chunk[begin : begin + header.size_bytes])
                 self.progress.read_bytes += header.size_bytes
                 cost += header.record_count + header.size_bytes // 1024
                 if cost >= TURN_COST_MAX:
@@ -417,8 +421,7 @@ class CompactionPass:
                     self._check_current((segment,))
             if scan.problem is not None:
                 raise segment.damaged(scan.position, scan.problem)
-            if scan.expected_offset != segment.next_offset:
-                problem = f"the segment ends before offset {scan.expected_offset}, expected {segment.next_offset}"
+            if (problem := wrong_end(scan.expected_offset, segment.next_offset)) is not None:
                 raise segment.damaged(scan.position, problem)
         except OSError as error:
             raise CorruptLog(f"cannot read {segment.path}: {error.strerror}", path=segment.path) from error
@@ -440,7 +443,7 @@ class _Output:
     def __init__(self, file: File, segment: Segment, config: LogConfig) -> None:
         self.file = file
         self._segment = segment
-        self._interval = config.index_interval_bytes
+        self._config = config
         self._parts: list[bytes] = []
         self._pending_bytes = 0
         self._unsynced_bytes = 0
@@ -448,10 +451,15 @@ class _Output:
 
     def add(self, header: BatchHeader, data: bytes) -> None:
         """Append a batch; `header` is what it was, and may differ in size and number of records."""
-        position = self._segment.size_bytes
-        self._segment.note(position, header, index_interval_bytes=self._interval)
+        if self._config.fills_gaps:
+            for filler in build_fillers(self._segment.next_offset, header.base_offset):
+                self._put(filler)
+        self._segment.note(self._segment.size_bytes, header, self._config.index_interval_bytes)
         self.note_marker(header, data)
-        self._segment.size_bytes = position + len(data)
+        self._put(data)
+
+    def _put(self, data: bytes) -> None:
+        self._segment.size_bytes += len(data)
         self._parts.append(data)
         self._pending_bytes += len(data)
         if self._pending_bytes >= WRITE_SIZE_BYTES:

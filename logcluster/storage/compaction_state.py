@@ -46,7 +46,8 @@ class CompactionMemory:
             content = None
         if content is None:
             return CompactionState()
-        state = CompactionState(content["clean_offset"], tuple(PassedOffset(*entry) for entry in content["passed"]))
+        passed = tuple(PassedOffset(*entry) for entry in content["passed"])
+        state = CompactionState(content["clean_offset"], passed, content.get("is_filled", False))
         if self._epoch_before(state.clean_offset) != content["leader_epoch"]:
             probe("storage.compaction.state_outdated")
             return CompactionState()
@@ -85,6 +86,7 @@ class CompactionMemory:
             "clean_offset": state.clean_offset,
             "leader_epoch": self._epoch_before(state.clean_offset),
             "passed": [list(entry) for entry in state.passed],
+            "is_filled": state.is_filled,
         }
 
     def _epoch_before(self, offset: int) -> int | None:

@@ -2,7 +2,7 @@
 
 Invariants:
     log_start_offset <= log_end_offset, flushed_offset <= log_end_offset; segments are contiguous, the last is active.
-    Offsets and leader epochs of appended batches never decrease; bytes are stored exactly as given.
+    Offsets and leader epochs of appended batches never decrease; batches are stored exactly as given.
     After a failed write or sync, nothing is ever written again (KAFKA-10778), and the whole log directory stops.
     A partition without data has no directory; the first append creates it, unless a thread just did.
 
@@ -30,6 +30,7 @@ from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.compaction import LogCompaction
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import Filesystem, join
+from logcluster.storage.fillers import FILLED_OFFSETS_MAX, with_fillers
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_files import LogFiles
 from logcluster.storage.log_flush import PendingFlush
@@ -327,16 +328,27 @@ class PartitionLog:
             elif must_roll(active, config, len(data), end_offset, header, now_ms) and active.size_bytes:
                 active = self._roll(active)
             if has_gap:
-                probe("storage.log.gap")
-                self.files.allow_gaps(end_offset)
+                stored, stored_headers = self._prepare_gaps(data, headers)
+            else:
+                stored, stored_headers = data, headers
             if not self.files.has_unsynced_active:
                 self.files.note_unsynced(active)
-            active.append(data, headers, config, self.space, now_ms)
+            active.append(stored, stored_headers, config, self.space, now_ms)
             failpoint("storage.log.append.after_write")
         except OSError as error:
             raise self._append_failed(error) from error
         self._tail.append(data, headers[0].base_offset, end_offset)
         self.log_end_offset = end_offset
+
+    def _prepare_gaps(self, data: bytes, headers: Sequence[BatchHeader]) -> tuple[bytes, Sequence[BatchHeader]]:
+        """Return what to store for an append that skips offsets."""
+        probe("storage.log.gap")
+        end_offset = headers[-1].next_offset
+        if not self._config.fills_gaps or end_offset - self.log_end_offset > FILLED_OFFSETS_MAX:
+            self.files.allow_gaps(end_offset)
+            return data, headers
+        self.files.allow_gaps(0)
+        return with_fillers(data, headers, self.log_end_offset)
 
     def _extend_history(self, header: BatchHeader, expected_offset: int, allow_gap: bool) -> None:
         if header.attributes & TRANSACTIONAL_FLAG and header.base_offset < self._history.transactions_from:

@@ -182,12 +182,13 @@ class LogFiles:
         self._unsynced[active.base_offset] = active
 
     def allow_gaps(self, end_offset: int) -> None:
-        """From now on offsets below `end_offset` may be missing. The log must have a segment."""
+        """From now on the log may have gaps, without fillers only below `end_offset`. It must have a segment."""
+        # The journal copies appends from memory, where they have no fillers.
+        self.unjournaled_offset = self.segments.segments[-1].next_offset
         if end_offset <= self._gaps_end_offset and self._history.has_gaps:
             return
         self._mark_gaps_end(max(end_offset, self._gaps_end_offset))
         self.has_new_names = True
-        self.unjournaled_offset = self.segments.segments[-1].next_offset
         if not self._history.has_gaps:
             self._history.allow_gaps()
             for segment in self.segments.segments:

@@ -19,8 +19,9 @@ from logcluster.record.control import ControlRecord
 from logcluster.record.steps import DecodedRecord
 from logcluster.record.timestamp_search import TimestampOffset, TimestampSearch
 from logcluster.record.timestamps import NO_TIMESTAMP, is_plausible
-from logcluster.storage.batch_scan import LogRead, misplacement, overlap, pass_sound, wrong_epoch
+from logcluster.storage.batch_scan import LogRead, misplacement, pass_sound, wrong_epoch
 from logcluster.storage.filesystem import File
+from logcluster.storage.fillers import is_filler, without_fillers
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import segment_for
 
@@ -56,6 +57,8 @@ def read_segments(
             file.close()
         if read is not None:
             return read
+        if not segment.has_gaps:
+            raise segment.damaged(segment.size_bytes, f"offset {start_offset} is missing")
     return LogRead(b"", start_offset, False)
 
 
@@ -82,6 +85,7 @@ def _read_segment(
     chunk = memoryview(file.read_at(position, _first_size_bytes(segment, position, size_bytes_max)))
     cursor = 0
     begin: int | None = None
+    fillers: list[int] = []
     while position + cursor < end_position and expected < end_offset:
         header = _header_at(chunk, cursor)
         if begin is not None and not _fits(header, chunk, cursor, cursor - begin, size_bytes_max):
@@ -91,8 +95,15 @@ def _read_segment(
             cursor = 0
             header, chunk = _read_batch(segment, file, position, end_position, size_bytes_max)
         is_wanted = header.next_offset > start_offset
-        problem = misplacement(header, expected, allow_gaps=allow_gaps, segment_end=segment_end) or overlap(
-            header, expected, file, position=position + cursor, end_position=end_position, data=chunk[cursor:]
+        problem = misplacement(
+            header,
+            expected,
+            file,
+            chunk[cursor:],
+            position=position + cursor,
+            end_position=end_position,
+            allow_gaps=allow_gaps,
+            segment_end=segment_end,
         )
         if is_wanted:
             problem = _damage(chunk, cursor, header) or problem or wrong_epoch(header, epochs)
@@ -100,8 +111,11 @@ def _read_segment(
             raise segment.damaged(position + cursor, problem)
         if header.next_offset > end_offset:
             break
-        if begin is None and is_wanted:
+        is_hidden = not header.record_count and is_filler(header)
+        if begin is None and is_wanted and not is_hidden:
             begin = cursor
+        elif begin is not None and is_hidden:
+            fillers.append(cursor)
         expected = header.next_offset
         allow_gaps = segment.has_gaps
         cursor += header.size_bytes
@@ -112,16 +126,12 @@ def _read_segment(
                 expected,
                 end_position=min(len(chunk), begin + size_bytes_max),
                 end_offset=min(end_offset, segment_end),
-                allow_gaps=allow_gaps,
                 epochs=epochs,
+                fillers=fillers,
             )
     if begin is not None:
-        return LogRead(_cut(chunk, begin, cursor), expected, False)
-    if position + cursor < end_position:
-        return LogRead(b"", start_offset, False)
-    if not segment.has_gaps:
-        raise segment.damaged(end_position, f"offset {start_offset} is missing")
-    return None
+        return _cut(chunk, begin, cursor, expected, fillers)
+    return LogRead(b"", start_offset, False) if position + cursor < end_position else None
 
 
 def _damage(chunk: memoryview, cursor: int, header: BatchHeader) -> str | None:
@@ -140,9 +150,16 @@ def _first_size_bytes(segment: Segment, position: int, size_bytes_max: int) -> i
     return min(size_bytes_max + _READ_AHEAD_BYTES, rest)
 
 
-def _cut(chunk: memoryview, begin: int, end: int) -> bytes:
+def _cut(chunk: memoryview, begin: int, end: int, next_offset: int, fillers: list[int]) -> LogRead:
+    """The batches from `begin` to `end`, except the fillers at these positions. A read ends with its last batch."""
+    while fillers and fillers[-1] + HEADER_SIZE_BYTES == end:
+        end = fillers.pop()
+        next_offset = read_header(chunk, end).base_offset
+    if fillers:
+        return LogRead(without_fillers(chunk, begin, end, fillers), next_offset, False)
     whole = chunk.obj
-    return whole if begin == 0 and end == len(chunk) and isinstance(whole, bytes) else bytes(chunk[begin:end])
+    data = whole if begin == 0 and end == len(chunk) and isinstance(whole, bytes) else bytes(chunk[begin:end])
+    return LogRead(data, next_offset, False)
 
 
 def _header_at(chunk: memoryview, cursor: int) -> BatchHeader | None:
@@ -191,7 +208,7 @@ def iterate_batches(
         try:
             scan = segment.scan(file, index.floor(start_offset), index=index, epochs=epochs)
             for position, header in scan:
-                if header.next_offset > start_offset:
+                if header.next_offset > start_offset and not is_filler(header):
                     yield header, scan.marker(position, header)
             if scan.problem is not None:
                 raise segment.damaged(scan.position, scan.problem)
@@ -265,7 +282,7 @@ def _search_segment(
         position = max(index.floor_for_timestamp(timestamp_ms), index.floor(max(0, start_offset)))
         scan = segment.scan(file, position, index=index, epochs=epochs)
         for batch_position, header in scan:
-            if search.visit(header, partial(_records, segment, file, batch_position, header)):
+            if not is_filler(header) and search.visit(header, partial(_records, segment, file, batch_position, header)):
                 return
         if scan.problem is not None:
             raise segment.damaged(scan.position, scan.problem)

@@ -11,6 +11,8 @@ applies:
     a valid batch follows, unsynced data may be lost        writes reached the disk out of order   truncate
     a valid batch follows, nothing unsynced can be lost     stored data is damaged                 CorruptLog
 
+A batch that is whole but has the wrong offset counts as a valid batch that follows. A filler without its batch is torn.
+
 Unsynced data can be lost only if the machine's boot ID has changed since the log was last open. `CorruptLog` never
 modifies a byte: the replica goes offline and is fetched again (promise P8). Indexes and epochs are derived data, and
 are rebuilt from the batch headers if they are missing or inconsistent. Below the recovery point the stored epochs are
@@ -36,7 +38,7 @@ from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
 from logcluster.record.header import TRANSACTIONAL_FLAG
 from logcluster.runtime.failpoints import failpoint
-from logcluster.storage.batch_scan import OFFSET_MAX, BatchScan, find_batch_after
+from logcluster.storage.batch_scan import OFFSET_MAX, BatchScan, find_batch_after, is_whole_batch
 from logcluster.storage.checkpoints import (
     LEADER_EPOCHS_FILE,
     PARTITION_METADATA_FILE,
@@ -47,6 +49,7 @@ from logcluster.storage.checkpoints import (
     read_checked,
 )
 from logcluster.storage.filesystem import File, Filesystem, join
+from logcluster.storage.fillers import is_filler
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.long_names import is_abbreviated
 from logcluster.storage.merging import finish_merge
@@ -304,13 +307,12 @@ class LogRecovery:
             self._log.rewritten_bytes += rewriting.size_bytes
         else:
             self._note_batches(scan, scan, segment, epochs)
-        segment.size_bytes = scan.position
         self._log.scanned_bytes += scan.position
-        has_junk = scan.problem is not None and not _is_zero(file, scan.position, file_size_bytes)
+        has_junk = not _is_zero(file, segment.size_bytes, file_size_bytes)
         if has_junk or (following and segment.next_offset != following[0]):
             self._judge(file, scan, file_size_bytes, following, segment.next_offset)
             mark_torn(self._filesystem, self._directory)
-            self._log.cut_bytes += file_size_bytes - scan.position if has_junk else 0
+            self._log.cut_bytes += file_size_bytes - segment.size_bytes if has_junk else 0
             if has_junk:
                 probe("storage.recovery.torn_tail_cut")
         if has_junk or following or (file_size_bytes == scan.position and not self._context.is_clean):
@@ -333,7 +335,10 @@ class LogRecovery:
         interval = self._config.index_interval_bytes
         latest = epochs.latest
         for position, header in batches:
+            if is_filler(header):
+                continue
             segment.note(position, header, index_interval_bytes=interval)
+            segment.size_bytes = position + header.size_bytes
             if header.attributes & TRANSACTIONAL_FLAG:
                 self._note_transaction(header.base_offset)
                 segment.note_marker(scan.marker(position, header))
@@ -369,6 +374,8 @@ class LogRecovery:
             return
         if any(self._has_batches(base_offset) for base_offset in following):
             raise self._corrupt(f"{problem}, and later segments contain data", next_offset, scan.position)
+        if is_whole_batch(file, scan.position, file_size_bytes):
+            raise self._corrupt(f"{problem}, in a batch that was written completely", next_offset, scan.position)
         found = find_batch_after(file, position=scan.position, end_position=file_size_bytes, offset_min=next_offset)
         if found is not None:
             probe("storage.damage.before_sound_batch")

@@ -25,6 +25,7 @@ from logcluster.storage.batch_scan import OFFSET_MAX, BatchScan
 from logcluster.storage.checkpoints import read_whole, write_whole
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import Data, File, Filesystem, join
+from logcluster.storage.fillers import is_filler
 from logcluster.storage.indexes import SegmentSummary, SparseIndex
 from logcluster.storage.log_config import LogConfig
 
@@ -254,12 +255,14 @@ class Segment:
                 self._note_write(now_ms, is_first=not start)
 
     def note(self, position: int, header: BatchHeader, index_interval_bytes: int) -> None:
-        """Account for a batch that is in the file at `position`."""
+        """Account for a batch that is in the file at `position`, unless it is a filler."""
         base_offset, timestamp_ms = header.base_offset, header.max_timestamp_ms
+        if timestamp_ms < 0 and is_filler(header):
+            return
         index = self.index if self._index is None else self._index
         if position - index.last_position >= index_interval_bytes:
             index.append(base_offset, position, self.max_timestamp_ms)
-        elif not position:
+        if not self.batch_count:
             self.first_timestamp_ms = timestamp_ms
         if timestamp_ms > self.max_timestamp_ms:
             self.max_timestamp_ms = timestamp_ms
@@ -350,6 +353,8 @@ class Segment:
     def recount(self, size_bytes: int, config: LogConfig, epochs: LeaderEpochHistory | None = None) -> Segment:
         """Index, timestamps and end of what lies below `size_bytes`, from every batch there; nothing is changed.
 
+        The result excludes any fillers at the end.
+
         Raises:
             CorruptLog: a batch is damaged.
         """
@@ -366,11 +371,12 @@ class Segment:
             for position, header in scan:
                 fresh.note(position, header, index_interval_bytes=config.index_interval_bytes)
                 fresh.note_marker(scan.marker(position, header))
+                if not is_filler(header):
+                    fresh.size_bytes = scan.position
         finally:
             file.close()
         if scan.problem is not None:
             raise self.damaged(scan.position, scan.problem)
-        fresh.size_bytes = size_bytes
         return fresh
 
     def find_batch(self, offset: int, epochs: LeaderEpochHistory) -> int:

@@ -2,6 +2,7 @@
 
 import errno
 import random
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -34,6 +35,7 @@ class CompactedLog(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.disk = SimulatedDisk()
+        self.config = CONFIG
         self.records: list[tuple[int, bytes | None, bytes | None]] = []
         self.bases: list[int] = []  # of all batches
         self.epochs: list[tuple[int, int]] = []
@@ -57,11 +59,11 @@ class CompactedLog(RuleBasedStateMachine):
             cluster_id="c",
             node_id=1,
             new_directory_id=lambda: b"d" * 16,
-            config_for=lambda _: CONFIG,
+            config_for=lambda _: self.config,
             tail_cache=TailCache(size_bytes_max=600),
         )
         assert not self.manager.quarantined
-        self.log = self.manager.get_or_create(PARTITION, TOPIC_ID, CONFIG)
+        self.log = self.manager.get_or_create(PARTITION, TOPIC_ID, self.config)
 
     # -- what an owner does -----------------------------------------------------------------------------------------
 
@@ -97,6 +99,10 @@ class CompactedLog(RuleBasedStateMachine):
     def new_epoch(self) -> None:
         self.epoch += 1
 
+    @rule()
+    def begin_to_fill_gaps(self) -> None:
+        self.log.config = self.config = replace(CONFIG, fills_gaps=True)
+
     @rule(ms=st.sampled_from([10, 500, 2_000]))
     def wait(self, ms: int) -> None:
         self.now_ms += ms
@@ -112,7 +118,7 @@ class CompactedLog(RuleBasedStateMachine):
         self.commit()
         self.compaction = self.log.compaction.begin(
             POLICY,
-            CONFIG,
+            self.config,
             start_offset=self.log.log_start_offset,
             below_offset=self.log.recovery_point,
             now_ms=lambda: self.now_ms,
@@ -301,7 +307,9 @@ def live(seed: int, *, steps: int) -> None:
     rng = random.Random(seed)
     machine = CompactedLog()
     machine.open()
-    for _ in range(steps):
+    for step in range(steps):
+        if step == seed % 4 * steps // 3:
+            machine.begin_to_fill_gaps()
         match rng.choices(range(11), [30, 3, 10, 5, 12, 30, 8, 2, 2, 4, 4])[0]:
             case 0:
                 batches = [

@@ -28,6 +28,7 @@ CONFIG = LogConfig(
     preallocate_bytes_min=1024,
     preallocate_bytes_max=4096,
     tail_cache_bytes_max=1500,
+    fills_gaps=True,
 )
 
 
@@ -45,6 +46,7 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
         super().__init__()
         self.disk = SimulatedDisk()
         self.batches: list[tuple[int, int, int, bytes]] = []  # base offset, next offset, max timestamp, bytes
+        self.end_before: dict[int, int] = {}  # by base offset; lower than it after a gap
         self.epochs: list[tuple[int, int]] = []
         self.epoch = 0
         self.flushed = 0
@@ -79,11 +81,12 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
     # -- what an owner does -----------------------------------------------------------------------------------------
 
     @rule(records=st.integers(1, 4), value_size=st.integers(0, 700), count=st.integers(1, 3), jump=st.integers(-50, 50))
-    def append(self, records: int, value_size: int, count: int, jump: int) -> None:
+    def append(self, records: int, value_size: int, count: int, jump: int, gap: int = 0) -> None:
         data = b""
         after = self.log.log_end_offset
         for _ in range(count):
-            base = after
+            base = after + gap
+            self.end_before[base] = after
             timestamp = 1000 + base * 10 + jump
             batch = stamp(
                 make_batch(records=records, value_size=value_size, timestamp_ms=timestamp),
@@ -97,7 +100,11 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
             start = self.batches[-count][0]
             self.epochs = [entry for entry in self.epochs if entry[1] < start]
             self.epochs.append((self.epoch, start))
-        self.log.append(data)
+        self.log.append(data, allow_gap=True)
+
+    @rule(value_size=st.integers(0, 700), count=st.integers(1, 3), gap=st.sampled_from([1, 7, 2**32]))
+    def append_after_gaps(self, value_size: int, count: int, gap: int) -> None:
+        self.append(records=2, value_size=value_size, count=count, jump=0, gap=gap)
 
     @rule()
     def new_epoch(self) -> None:
@@ -164,7 +171,7 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
             return
         kept = [item for item in self.batches if item[1] <= offset]
         if len(kept) < len(self.batches):
-            assert end == min(offset, self.batches[len(kept)][0])
+            assert end == max(self.log_start, self.end_before[self.batches[len(kept)][0]])
         self.batches = kept
         self.epochs = [entry for entry in self.epochs if entry[1] < end]
         self.log_start = min(self.log_start, end)
@@ -241,7 +248,7 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
         self.disk.crash(power_loss=False, rng=random.Random(seed))
         self.open()
         self.flushed = self.log.log_end_offset
-        assert offset <= self.flushed <= self.end
+        assert self.end_before[offset] <= self.flushed <= self.end
         self.batches = [item for item in self.batches if item[1] <= self.flushed]
         self.epochs = [entry for entry in self.epochs if entry[1] < self.flushed]
         self.log_start = min(self.log_start, self.flushed)
@@ -258,7 +265,7 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
         self.open()
         assert self.log.log_end_offset >= self.flushed, "flushed data is lost"
         assert self.log.log_end_offset <= self.end, "phantom data"
-        ends = {base for base, _, _, _ in self.batches} | {
+        ends = {self.end_before[base] for base, _, _, _ in self.batches} | {
             self.end,
             self.log.log_end_offset if not self.batches else -1,
         }

@@ -17,6 +17,7 @@ from logcluster.record.json_lines import put_bytes
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.indexes import SparseIndex
 from logcluster.storage.inspection.files import Files, ReadOnlyFiles, read_file
+from logcluster.storage.inspection.log_check import Checkpoints
 from logcluster.storage.inspection.replayed_files import ReplayedFiles
 from logcluster.storage.inspection.segment_walk import InvalidRange, ValidBatch, base_offset_of, walk_segment
 from logcluster.storage.segment import INDEX_SUFFIX
@@ -70,9 +71,11 @@ def dump_lines(path: Path, *, with_records: bool, from_offset: int) -> Iterator[
 def _segment_lines(files: Files, path: Path, with_records: bool, from_offset: int) -> Iterator[Line]:
     partition = PartitionMetadata.from_directory_name(path.parent.name)
     decode = None if partition is None else _DECODERS.get(partition.topic_partition.topic)
+    directory = path.absolute().parent
+    gaps_limit = Checkpoints.read(files, str(directory.parent)).gaps_limit(files, str(directory))
     with closing(files.open(str(path))) as file:
         yield {"type": "segment", "path": str(path), "size_bytes": file.size()}
-        for item in walk_segment(file, base_offset=base_offset_of(path.name) or 0):
+        for item in walk_segment(file, base_offset=base_offset_of(path.name) or 0, segment_end=gaps_limit):
             if isinstance(item, InvalidRange):
                 yield {"type": "invalid", **item._asdict()}
             elif item.header.next_offset > from_offset:

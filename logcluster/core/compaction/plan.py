@@ -60,10 +60,12 @@ class CompactionState:
     Args:
         clean_offset: there is one record per key below this offset.
         passed: the passes whose tombstones are still retained, and the last one before them, in ascending order.
+        is_filled: the last pass wrote fillers into the gaps.
     """
 
     clean_offset: int = 0
     passed: tuple[PassedOffset, ...] = ()
+    is_filled: bool = False
 
     def tombstones_end(self, now_ms: int, delete_retention_ms: int) -> int:
         """Tombstones below this offset have had their grace."""
@@ -86,7 +88,7 @@ class CompactionState:
     def truncated(self, offset: int) -> CompactionState:
         """What holds when the log was cut at `offset`."""
         passed = tuple(PassedOffset(min(end, offset), passed_ms) for end, passed_ms in self.passed)
-        return CompactionState(min(self.clean_offset, offset), passed)
+        return CompactionState(min(self.clean_offset, offset), passed, self.is_filled)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -115,12 +117,14 @@ def plan_pass(
     *,
     below_offset: int,
     now_ms: int,
+    fills_gaps: bool = False,
 ) -> CompactionPlan | None:
     """Decide what to compact of the closed `segments`; None when it is not worth a pass.
 
     Args:
         below_offset: of segments that reach it nothing may be removed: their records can still be truncated, or belong
             to open transactions.
+        fills_gaps: passes write fillers. A clean part that has none yet is then worth a pass by itself.
     """
     youngest_ms = now_ms - policy.min_compaction_lag_ms
     end_offset = state.clean_offset
@@ -129,6 +133,8 @@ def plan_pass(
     for segment in segments:
         if segment.next_offset >= below_offset or (policy.min_compaction_lag_ms and segment.newest_ms > youngest_ms):
             break
+        if fills_gaps and not state.is_filled and segment.base_offset < state.clean_offset <= segment.next_offset:
+            is_due = True
         if segment.next_offset <= state.clean_offset:
             clean_bytes += segment.size_bytes
             continue
@@ -136,7 +142,7 @@ def plan_pass(
         dirty_bytes += segment.size_bytes
         if policy.max_compaction_lag_ms is not None:
             is_due = is_due or segment.oldest_ms < now_ms - policy.max_compaction_lag_ms
-    if end_offset <= state.clean_offset or not dirty_bytes:
+    if not dirty_bytes and not is_due:
         return None
     dirty_ratio = dirty_bytes / (clean_bytes + dirty_bytes)
     if dirty_ratio < policy.min_cleanable_dirty_ratio and not is_due:

@@ -70,6 +70,8 @@ NODE_SETTINGS_LEVEL: Final = 3
 """From here on every node applies dynamic settings."""
 JOURNAL_LEVEL: Final = 4
 """From this level on, brokers use their journals. An earlier release would not replay one after a rollback."""
+FILLERS_LEVEL: Final = 4
+"""From this level on, brokers store filler batches in gaps. An earlier release would take them for damage."""
 TOPIC_DEFAULTS_LEVEL: Final = 4
 """From here on topics inherit cluster-wide defaults; older leaders would delete records by the built-in ones."""
 NEGATIVE_OFFSETS_LEVEL: Final = 3

@@ -12,6 +12,7 @@ from logcluster.record.batch import BatchHeader, check_crc, read_header
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.sim.invariants.durable_journal import DurableEntries
 from logcluster.sim.invariants.view import StoredFile, stored_file, stored_names
+from logcluster.storage.fillers import is_filler
 
 LOG_SUFFIX = ".log"
 
@@ -73,7 +74,7 @@ class StoredLogWalk:
             if header is not None:
                 self._size = header.size_bytes
                 self._position += header.size_bytes
-                if self.is_compacted and header.next_offset <= (self.next_offset or 0):
+                if is_filler(header) or (self.is_compacted and header.next_offset <= (self.next_offset or 0)):
                     continue
                 self.next_offset = header.next_offset
                 return header

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from logcluster.broker.replication import truncation_guard
 from logcluster.broker.replication.compactor import Compactor
+from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.client.client import Client
 from logcluster.core.compaction.selection import Selection
+from logcluster.record.header import iterate_headers
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
@@ -77,6 +80,15 @@ class Profiles:
             lambda: all(stage.replica(node, TOPIC).log.size_bytes < 4 * SEGMENT_SIZE_BYTES for node in nodes),
             "the logs are compacted",
         )
+
+    async def offsets(self) -> dict[bytes | None, int]:
+        """The offset at which a consumer finds the latest value of each key."""
+
+        async def read(client: Client) -> dict[bytes | None, int]:
+            async with client.consumer(TOPIC, start="earliest", until="end") as consumer:
+                return {record.key: record.offset async for record in consumer}
+
+        return await self._stage.ask(read)
 
     async def look(self) -> None:
         """Read everything from the start, as somebody new does."""
@@ -178,6 +190,35 @@ async def _replacement_given_up(stage: Stage) -> None:
     await profiles.look()
 
 
+def _raise_first_record(stage: Stage, node: int) -> None:
+    """Flip the bit that moves the first record of the log, which has an even offset, into the gap after it."""
+    disk, path = stage.machine(node).disk, stage.replica(node, TOPIC).log.files.segments.segments[0].path
+    position = next(position for position, header in iterate_headers(disk.content(path)) if header.record_count)
+    disk.flip_bit(path, 8 * (position + 7))
+
+
+async def _rot_moves_a_record(stage: Stage) -> None:
+    leader, follower, newcomer = stage.others()
+    profiles = Profiles(stage)
+    await profiles.create(leader, follower, newcomer)
+    await profiles.update(10)
+    await profiles.write(b"rare", b"x" * 40)
+    await profiles.update(100)
+    await profiles.compacted(leader, follower)
+    await stage.sleep(500)  # for the last pass, which would find the damage first
+    offsets = await profiles.offsets()
+    stage.crash(newcomer)
+    stage.machine(newcomer).wipe()
+    _raise_first_record(stage, leader)
+    await stage.running(newcomer)
+    await stage.sleep(2_000)
+    await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 3, "all replicas are in sync again")
+    for node in (leader, follower, newcomer):
+        data = stage.replica(node, TOPIC).log.read(10, size_bytes_max=1, end_offset=11).data
+        stage.expect(b"rare" in data, "script-record-moved", f"node-{node} lacks the record at its offset")
+    stage.expect(await profiles.offsets() == offsets, "script-record-moved", "a consumer finds other offsets")
+
+
 OPTIONS: Final = StageOptions(
     settings={
         "broker.compaction_check_interval_ms": 50,
@@ -232,5 +273,16 @@ SCENARIOS: Final = (
         play=_replacement_given_up,
         patch=Patch(Edit(truncation_guard.cuts_compacted_records, "< compacted_to", "< 0")),
         options=OPTIONS,
+    ),
+    Scenario(
+        name="rot-moves-a-record",
+        title="A flipped bit moves a record into a gap of a compacted log, and a new replica copies it there",
+        source="the checksum of a Kafka batch excludes its base offset",
+        safeguard="fillers keep the offsets in a segment contiguous, so that every reader notices a moved batch",
+        ablation="gaps-are-filled",
+        expected=frozenset({"script-record-moved"}),
+        play=_rot_moves_a_record,
+        patch=Patch(Edit(HostedPartitions._log_config, "self.image.feature_level >= FILLERS_LEVEL", "False")),
+        options=replace(OPTIONS, settings={**OPTIONS.settings, "data.tail_cache_bytes_max": 0}),
     ),
 )

@@ -7,14 +7,14 @@ log with problems is therefore checked twice, and only problems that both checks
 from __future__ import annotations
 
 import os
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final
 
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.errors import CorruptLog
-from logcluster.storage.batch_scan import OFFSET_MAX, find_batch_after
+from logcluster.storage.batch_scan import OFFSET_MAX, is_whole_batch
 from logcluster.storage.checkpoints import (
     BOOT_FILE,
     CHECKPOINT_FILE,
@@ -103,6 +103,11 @@ class Checkpoints:
             return None
         return self.partitions.get(os.path.basename(directory), PartitionCheckpoint())
 
+    def gaps_limit(self, files: Files, directory: str) -> int:
+        """Return the offset above which no batch of the log in a directory may end if it follows a gap."""
+        has_markers = self.partitions is not None and self.has_markers
+        return gaps_limit(_marked_gaps_end(files, directory), has_markers=has_markers)
+
 
 @dataclass(slots=True)
 class CheckedLog:
@@ -136,12 +141,11 @@ def check_log(
     return second
 
 
-def _has_valid_batch(file: File, invalid: InvalidRange) -> bool:
-    """Whether the range starts with a complete batch whose offset was raised. Recovery does not take that for torn."""
-    found = find_batch_after(
-        file, position=invalid.position, end_position=invalid.end_position, offset_min=invalid.offset + 1
-    )
-    return found is not None
+def _marked_gaps_end(files: Files, directory: str) -> int:
+    try:
+        return marked_offset(files.list(directory), GAPS, default=-1)
+    except FileNotFoundError:
+        return -1  # the topic was deleted meanwhile
 
 
 class _LogCheck:
@@ -162,11 +166,8 @@ class _LogCheck:
         """Where the previous segment ended; None if that is unknown."""
         metadata = self._read_derived(PARTITION_METADATA_FILE)
         self._has_gaps = bool(metadata["has_gaps"]) if metadata else bool(self._result.findings) or checkpoint is None
-        gaps_end_offset = -1
-        with suppress(FileNotFoundError):  # the topic was deleted meanwhile
-            gaps_end_offset = marked_offset(files.list(directory), GAPS, default=-1)
-        self._has_gaps |= gaps_end_offset >= 0
-        self._gaps_limit = gaps_limit(gaps_end_offset, has_markers=checkpoint is not None and checkpoints.has_markers)
+        self._has_gaps |= _marked_gaps_end(files, directory) >= 0
+        self._gaps_limit = checkpoints.gaps_limit(files, directory)
         epochs = self._read_derived(LEADER_EPOCHS_FILE)
         self._stored_epochs = None if epochs is None else LeaderEpochHistory(epochs["entries"])
         self._epochs_below = self._recovery_point
@@ -262,8 +263,9 @@ class _LogCheck:
             epochs_below=self._epochs_below,
         ):
             if isinstance(item, InvalidRange):
-                is_followed = item.next_offset is not None or _has_valid_batch(file, item)
-                self._add_invalid(path, item, is_followed=is_followed or not is_last)
+                is_followed = not is_last or item.next_offset is not None
+                is_followed = is_followed or is_whole_batch(file, item.position, item.end_position)
+                self._add_invalid(path, item, is_followed=is_followed)
                 self._next_offset = item.next_offset
                 continue
             self._note_batch(path, item)

@@ -9,6 +9,7 @@ from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.record.batch import HEADER_SIZE_BYTES, BatchHeader, read_header
 from logcluster.storage.batch_scan import CHUNK_SIZE_BYTES, OFFSET_MAX, BatchScan, find_batch_after
 from logcluster.storage.filesystem import File
+from logcluster.storage.fillers import is_filler
 from logcluster.storage.segment import LOG_SUFFIX
 
 
@@ -50,7 +51,7 @@ def walk_segment(
     epochs: LeaderEpochHistory | None = None,
     epochs_below: int = OFFSET_MAX,
 ) -> Iterator[ValidBatch | InvalidRange]:
-    """Yield the contents of a segment up to its current size, without the preallocated zeros at its end.
+    """Yield the contents of a segment up to its current size, without fillers and preallocated zeros.
 
     Args:
         segment_end, epochs, epochs_below: as in `BatchScan`.
@@ -72,7 +73,8 @@ def walk_segment(
         )
         for start, header in scan:
             begin = start - scan.chunk_position
-            yield ValidBatch(start, header, scan.chunk[begin : begin + header.size_bytes])
+            if not is_filler(header):
+                yield ValidBatch(start, header, scan.chunk[begin : begin + header.size_bytes])
         position, offset = scan.position, scan.expected_offset
         if scan.problem is None or _is_zero(file, position, size_bytes):
             return

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.errors import CorruptLog
 from logcluster.model.limits import MIB
-from logcluster.storage.batch_scan import BatchScan, pass_sound
+from logcluster.storage.batch_scan import BatchScan, pass_sound, wrong_end
 from logcluster.storage.checkpoints import TEMPORARY_SUFFIX
 from logcluster.storage.filesystem import File, Filesystem
 from logcluster.storage.indexes import SparseIndex
@@ -85,8 +85,8 @@ class ScrubStep:
         self.read_bytes = self.position - start
         if self.problem is not None or self.position < self.end_position:
             return
-        if self.offset != self.end_offset:
-            self.problem = f"the segment ends before offset {self.offset}, expected {self.end_offset}"
+        self.problem = wrong_end(self.offset, self.end_offset)
+        if self.problem is not None:
             return
         self.is_done = True
         if self.has_index:
@@ -94,7 +94,7 @@ class ScrubStep:
                 self._verify_index()
 
     def _verify_batches(self, file: File) -> None:
-        start, allow_gaps = self.position, self.segment.has_gaps
+        start = self.position
         chunk = memoryview(file.read_at(start, min(STEP_SIZE_BYTES, self.end_position - start)))
         before, cursor = -1, 0
         while before < cursor:  # each call stays within one leader epoch
@@ -105,20 +105,21 @@ class ScrubStep:
                 self.offset,
                 end_position=len(chunk),
                 end_offset=self.end_offset,
-                allow_gaps=allow_gaps,
                 epochs=self.epochs,
+                fillers=[],
             )
         self.position += cursor
         if cursor:
             return
-        # The first batch is large, older than the epoch history, or invalid.
+        # The first batch is large, after a gap, older than the epoch history, or invalid.
         scan = BatchScan(
             file,
             position=start,
             end_position=self.end_position,
             expected_offset=self.offset,
             verify=True,
-            allow_gaps=allow_gaps,
+            allow_gaps=self.segment.has_gaps,
+            segment_end=self.end_offset,
             epochs=self.epochs,
         )
         for _ in scan:

@@ -27,7 +27,7 @@ SIZE_BYTES = len(BATCHES[0])
 def passed(batches: list[bytes], **limits: Any) -> int:
     """How many; checks that position and offset agree."""
     data = b"".join(batches)
-    defaults = {"end_position": len(data), "end_offset": OFFSET_MAX, "allow_gaps": False, "epochs": EPOCHS}
+    defaults = {"end_position": len(data), "end_offset": OFFSET_MAX, "fillers": [], "epochs": EPOCHS}
     position, offset = pass_sound(memoryview(data), 0, 10, **(defaults | limits))
     count, rest = divmod(position, SIZE_BYTES)
     assert not rest
@@ -77,8 +77,6 @@ def test_a_batch_without_a_whole_header_is_not_passed(length: int) -> None:
     assert passed([BATCHES[0], bytes(short), *BATCHES[2:]]) == 1
 
 
-def test_missing_offsets_are_passed_only_where_there_may_be_some() -> None:
-    with_gap = [BATCHES[0], *BATCHES[2:]]
-    assert passed(with_gap) == 1
-    assert passed(with_gap, allow_gaps=True) == 3
-    assert passed([BATCHES[0], BATCHES[0]], allow_gaps=True) == 1
+def test_a_batch_that_does_not_continue_the_previous_one_is_not_passed() -> None:
+    assert passed([BATCHES[0], *BATCHES[2:]]) == 1
+    assert passed([BATCHES[0], BATCHES[0]]) == 1

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tarfile
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -175,6 +175,18 @@ def test_a_dump_continues_after_damage(running) -> None:
     overwrite(segment_path(running, 1), BATCH_SIZE_BYTES + 100)
     dumped = lines("dump-segment", segment_path(running, 1), code=1)
     assert [line.get("base_offset", line["type"]) for line in dumped] == ["segment", 4, "invalid", 6, 7]
+
+
+@pytest.mark.parametrize("fills_gaps", [False, True])
+def test_a_dump_shows_a_raised_last_batch_after_a_gap_as_invalid(running, fills_gaps: bool) -> None:
+    running.config = replace(running.config, fills_gaps=fills_gaps)
+    data = stamp(build_batch([(1, None, b"v", [])]), base_offset=20, leader_epoch=running.leader_epochs.latest)
+    running.append(data, allow_gap=True)
+    path = running.files.segments.active.path
+    *_, before, last = [line for line in lines("dump-segment", running.directory) if line["type"] == "batch"]
+    assert (before["base_offset"], last["base_offset"]) == (9, 20)
+    overwrite(path, last["position"] + 7, bytes([21]))
+    assert "follows a gap" in lines("dump-segment", path, code=1)[-1]["problem"]
 
 
 def test_a_torn_tail_is_damage_only_below_the_recovery_point(running, tmp_path: Path) -> None:
