@@ -215,6 +215,14 @@ def test_a_truncation_removes_the_filler_with_its_batch(storage, offset):
     assert storage.read_all() == record(2) + record(3) + record(4)
 
 
+def test_a_truncation_does_not_make_a_raised_batch_the_last_one(storage):
+    storage.config = replace(storage.config, index_interval_bytes=1, fills_gaps=True)
+    storage.log.append(record(2) + record(3) + record(4), allow_gap=True)
+    write_offset(storage, *stored(storage)[-2][:2], 4)
+    with pytest.raises(CorruptLog):
+        storage.log.truncate_to(4)
+
+
 @pytest.mark.parametrize("written_bytes", [30, 61, 122, 130, 190])
 @pytest.mark.parametrize("is_preallocated", [False, True])
 def test_a_torn_append_leaves_no_filler(storage, written_bytes, is_preallocated):
