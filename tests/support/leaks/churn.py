@@ -16,6 +16,7 @@ from logcluster.sim.log_capture import captured
 from logcluster.sim.world import World, WorldOptions
 from logcluster.storage.kv_store import MemoryKeyValueStore
 from logcluster.storage.log_flush import PendingFlush
+from logcluster.storage.fillers import is_filler
 from logcluster.storage.segment import segment_stem
 from logcluster.testing import pending
 from support.leaks import traffic
@@ -304,7 +305,10 @@ def _parts_of(log):
 
 
 def _count_log(log, disk):
-    """Compaction keeps every abort marker, and one header of each leader epoch. Their bytes are not counted."""
+    """Compaction keeps every abort marker, and one header of each leader epoch. Their bytes are not counted.
+
+    Nor are fillers, because each belongs to the batch after it.
+    """
     size_bytes, epochs = 0, set()
     for header, data in _batches(log):
         marker = read_marker(data, header) if header.is_control else None
@@ -327,4 +331,5 @@ def _batches(log):
             scan = segment.scan(file, epochs=log.leader_epochs)
             for position, header in scan:
                 start = position - scan.chunk_position
-                yield header, bytes(scan.chunk[start : start + header.size_bytes])
+                if not is_filler(header):
+                    yield header, bytes(scan.chunk[start : start + header.size_bytes])
