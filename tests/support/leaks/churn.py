@@ -14,9 +14,9 @@ from logcluster.sim.event_loop import CURRENT_PROCESS
 from logcluster.sim.invariants.view import hosted_partitions
 from logcluster.sim.log_capture import captured
 from logcluster.sim.world import World, WorldOptions
+from logcluster.storage.fillers import is_filler
 from logcluster.storage.kv_store import MemoryKeyValueStore
 from logcluster.storage.log_flush import PendingFlush
-from logcluster.storage.fillers import is_filler
 from logcluster.storage.segment import segment_stem
 from logcluster.testing import pending
 from support.leaks import traffic

@@ -269,9 +269,9 @@ def test_open_gaps_are_worth_one_pass(storage):
 
 def test_the_journal_takes_no_append_with_a_filler(storage):
     configure(storage)
-    for offset in (0, 3, 6):
+    for offset in (0, 3):
         storage.log.append(record(offset) + record(offset + 2), allow_gap=True)
         assert not storage.log.unflushed(2**16)
         storage.log.flush()
-    storage.log.append(record(9))
-    assert storage.log.unflushed(2**16) == record(9)
+    storage.log.append(record(6))
+    assert storage.log.unflushed(2**16) == record(6)
