@@ -7,6 +7,7 @@
 | the lines below a command | expects each in the output, in any order; `...` matches any text |
 | `^C` below a command | presses Ctrl-C once the lines above it have appeared |
 | any other `python` block | runs it; a fragment may `await`, and use `asyncio`, `logcluster` and `client` |
+| `# prints: TEXT` in such a block | expects that line in its output |
 | `<!-- not run: REASON -->` before a block | skips the block |
 | `<!-- needs: PROGRAM -->` before a block | skips the block if that program is not installed |
 | `<!-- run: COMMAND -->` | types a command that the reader does not need to see |
@@ -40,8 +41,10 @@ ELEMENT = re.compile(
     r"^(?P<indent> *)```(?P<language>\w*)\n(?P<text>.*?)^(?P=indent)```",
     re.DOTALL | re.MULTILINE,
 )
-COMMAND = re.compile(r"(?:[^\n]*\\\n)*(?:[^\n]*<< ?'?(\w+)'?[^\n]*\n.*?^\1$|[^\n]*)", re.DOTALL | re.MULTILINE)
-"""A command line with its continuation lines and its here-document."""
+COMMAND = re.compile(
+    r"(?:[^\n]*\\\n)*(?:[^\n]*<< ?'?(\w+)'?[^\n]*\n.*?^\1$|[^\n]*'\{\n.*?\}'[^\n]*|[^\n]*)", re.DOTALL | re.MULTILINE
+)
+"""A command line with its continuation lines, and its here-document or quoted JSON object."""
 PROMPT = re.compile(r"<exit (\d+)>")
 QUESTIONS = {r"(?i:password[\w '-]*|again): $": "a password for the manual", r"\[y/N\]: $": "y"}
 INSTALLATION = ("python3 -m venv", "pip install")
@@ -181,8 +184,12 @@ class LocalCluster:
 
     def environment(self) -> dict[str, str]:
         """The environment of a shell whose commands find this cluster."""
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith("LOGCLUSTER_")}
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith(("LOGCLUSTER_", "AWS_"))}
         return inherited | {
+            # A page's AWS clients must find neither the developer's account nor the instance's.
+            "AWS_CONFIG_FILE": os.devnull,
+            "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+            "AWS_EC2_METADATA_DISABLED": "true",
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
             "LOGCLUSTER_DEV_DIR": str(self.directory),
             "LOGCLUSTER_PROFILES_FILE": str(self.directory.with_name(f"{self.directory.name}-profiles.toml")),
@@ -249,7 +256,7 @@ def follow(
                 (directory / f"block_{index}.py").write_text(
                     as_program(block.text, cluster.bootstrap), encoding="utf-8"
                 )
-                terminal.run(f"python block_{index}.py", [])
+                terminal.run(f"python block_{index}.py", re.findall(r"# prints: (.*)", block.text))
             elif block.language == "console":
                 for command, shown in commands(block.text):
                     if installs or not command.startswith(INSTALLATION):
@@ -257,7 +264,12 @@ def follow(
                         typed.append(command)
     for program in programs:
         is_imported = re.search(rf"^(import|from) {program.stem}\b", page, re.MULTILINE)
-        uses = (program.name, f"worker {program.stem}:", *(["pytest"] if program.stem.startswith("test_") else []))
+        uses = (
+            program.name,
+            f"worker {program.stem}:",
+            f"--app {program.stem} ",
+            *(["pytest"] if program.stem.startswith("test_") else []),
+        )
         assert is_imported or any(use in command for use in uses for command in typed), (
             f"no command runs {program.name}"
         )

@@ -23,11 +23,13 @@ PAGES = {
     "docs/cli.md": "shared",
     "docs/client.md": "shared",
     "docs/console.md": "own",
+    "docs/from-rabbitmq.md": "test_migration_guides.py",
     "docs/groups.md": "shared",
-    "docs/kafka.md": "shared",
+    "docs/kafka.md": "test_migration_guides.py",
     "docs/installation.md": "own",
     "docs/kubernetes.md": "../kubelet/test_pods_guide.py",
     "docs/languages.md": "shared",
+    "docs/mosquitto.md": "test_migration_guides.py",
     "docs/mqtt.md": "fresh",
     "docs/kustomize.md": "own",
     "docs/monitoring.md": "test_deployment_guide.py",
@@ -162,6 +164,7 @@ def test_the_marks_of_a_page_are_recognized() -> None:
         Block("console", "$ reboot\n", not_run="needs root"),
         Block("console", "$ kcat\n", needs="kcat"),
     ]
+    assert list(commands("$ a '{\n  b}' # it's\nout\n")) == [("a '{\n  b}' # it's", ["out"])]
     block = "$ a \\\n  b\nout\n$ cat > f <<'EOF'\nx\nEOF\n$ c\n"
     assert list(commands(block)) == [("a \\\n  b", ["out"]), ("cat > f <<'EOF'\nx\nEOF", []), ("c", [])]
     assert missing(["a ... c", "x  y", "x y", "...", "z"], "x y^C\r\na b c\r\n") == ["x y", "z"]
@@ -174,6 +177,7 @@ def test_the_marks_of_a_page_are_recognized() -> None:
         ("```console\n$ true  # exit code 3\n```", "exit code 0"),
         ("```console\n$ echo one\ntwo\n```", "the output lacks"),
         ("```python\nraise SystemExit(4)\n```", "exit code 4"),
+        ("```python\nprint(1)  # prints: 2\n```", "the output lacks"),
         ("Save this as `a.py`:\n\n```python\npass\n```", "no command runs a.py"),
     ],
 )
