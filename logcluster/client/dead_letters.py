@@ -23,7 +23,7 @@ from logcluster.client.admin.topic_readers import groups_reading
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
-from logcluster.client.redrive.held import is_fifo
+from logcluster.client.redrive.held import is_fifo, key_of
 from logcluster.client.redrive.letter_queues import LetterQueue, QueueSurvey
 from logcluster.client.redrive.locations import (
     CONCURRENT_REQUESTS,
@@ -520,7 +520,7 @@ def _filter(where: Where | None) -> Filter:
         history = letter.history
         return (
             error in history.error
-            and (key is None or letter.record.key == key.encode())
+            and (key is None or key_of(letter.record) == key.encode())
             and all(getattr(history, name) == value for name, value in given.items())
         )
 

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 letters = new_group("Inspect, redrive and purge dead letters.")
 
-LIST_COLUMNS = ["group", "topic", "undecided_count", "settled_count", "oldest", "protocol"]
+LIST_COLUMNS = ["name", "kept_in", "undecided_count", "settled_count", "oldest", "protocol"]
 SHOW_COLUMNS = ["from", "key", "reason", "failures", "time", "error", "value"]
 TEXT_LENGTH_MAX = 60
 
@@ -316,8 +316,8 @@ def _listing(listing: DeadLetterListing, *, is_json: bool) -> dict[str, object]:
         return {**facts, "oldest_ms": listing.oldest_ms}
     return {
         **facts,
-        "group": listing.title,
-        "topic": str(listing.holder or listing.topic),
+        "name": listing.title,
+        "kept_in": str(listing.holder or listing.topic),
         "oldest": None if listing.oldest_ms is None else time_text(listing.oldest_ms),
     }
 
@@ -355,12 +355,14 @@ def _print_tracebacks(found: list[DeadLetter], *, is_wanted: bool) -> None:
 
 
 def _row(letter: DeadLetter, shown: Mapping[str, str]) -> dict[str, object]:
+    from logcluster.client.redrive.held import key_of
+
     history = letter.history
     error = " ".join(history.error.split())
     is_named = history.offset < 0 or shown[history.topic] != history.topic
     return {
         "from": (shown[history.topic] or None) if is_named else f"{history.topic}-{history.partition}@{history.offset}",
-        "key": _text(letter.record.key),
+        "key": _text(key_of(letter.record)),
         "reason": history.reason or None,
         "failures": None if history.offset < 0 else history.failure_count,
         "time": time_text(history.time_ms),

@@ -34,6 +34,13 @@ def history_of(record: ConsumerRecord) -> LetterHistory:
     return LetterHistory(origin, 0, UNKNOWN_OFFSET, 0, origin, reason, "", 0, 0, 0, record.timestamp_ms)
 
 
+def key_of(record: ConsumerRecord) -> bytes | None:
+    """Return the key with which any dead letter was published. A dead-letter exchange may have replaced it."""
+    if record.topic.startswith(RESOURCE_PREFIXES) and (death := death_of(_message(record))) is not None:
+        return death.routing_key.encode()
+    return record.key
+
+
 def redrives_of(record: ConsumerRecord) -> int:
     """Return how often a message has been redriven."""
     death = None if read_history(record.headers) else death_of(_message(record))

@@ -127,7 +127,7 @@ async def test_amqp_dead_letters_return_to_their_own_queue_as_they_were_publishe
     await asyncio.sleep(1)
     assert await listed(client) == {AUDIT: 1, "other": 1}
     for count in (1, 2):
-        (letter,) = [letter async for letter in client.dead_letters.read(AUDIT_GROUP)]
+        (letter,) = [letter async for letter in client.dead_letters.read(AUDIT_GROUP, where={"key": "eu.login"})]
         assert (letter.history.reason, letter.redrive_count) == ("rejected", count - 1)
         assert (await client.dead_letters.redrive(AUDIT_GROUP)).count == 1
         assert await listed(client) == {"other": 1}

@@ -96,7 +96,7 @@ def run(*words: str) -> Result:
 
 def test_groups_are_listed(letters: FakeLetters) -> None:
     rows = [line.split() for line in run("ls").output.splitlines()]
-    assert rows[0] == ["GROUP", "TOPIC", "UNDECIDED-COUNT", "SETTLED-COUNT", "OLDEST", "PROTOCOL"]
+    assert rows[0] == ["NAME", "KEPT-IN", "UNDECIDED-COUNT", "SETTLED-COUNT", "OLDEST", "PROTOCOL"]
     assert rows[1] == ["idle", "dlq.idle", "0", "9", "-", "native"]
     assert json.loads(run("ls", "-o", "json").stdout)[1] == {
         "group": "workers",
