@@ -5,11 +5,12 @@ The worst result is a warning. The data is fetched through the client, and evalu
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from logcluster.model.errors import QueueNotFound, TopicAuthorizationFailed, UnknownTopicOrPartition
+from logcluster.model.errors import LogClusterError, QueueNotFound, TopicAuthorizationFailed, UnknownTopicOrPartition
 from logcluster.overview.cluster_checks import NOT_CHECKED, Check, count, names, passed, warned
 from logcluster.overview.refresh import CONCURRENT_REQUESTS
 from logcluster.overview.settings_checks import ask_settings, node_settings
@@ -70,7 +71,19 @@ async def _queues(client: Client) -> list[QueueFacts]:
             return None
 
     wanted = [name for name in directory.names.values() if not name.is_exclusive]
-    return [facts for facts in await fan_out(describe, wanted, limit=CONCURRENT_REQUESTS) if facts is not None]
+    found = [facts for facts in await fan_out(describe, wanted, limit=CONCURRENT_REQUESTS) if facts is not None]
+    if any(facts.lacks_workers and directory.name_of(facts.group).protocol != "native" for facts in found):
+        with suppress(LogClusterError):
+            return without_dead_letter_queues(found, await client.dead_letters.groups(directory=directory))
+    return found
+
+
+def without_dead_letter_queues(found: Iterable[QueueFacts], letters: Iterable[DeadLetterListing]) -> list[QueueFacts]:
+    """Leave out the queues that only hold dead letters. They need no consumers, and have their own check."""
+    counts: Counter[str] = Counter()
+    for listing in letters:
+        counts[listing.topic] += listing.undecided_count
+    return [facts for facts in found if facts.state != "no-workers" or counts[facts.group] < facts.depth]
 
 
 def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
@@ -95,10 +108,7 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
         found_text = f"{count(len(blocked), 'partition')} blocked by a failed record: {names(blocked)}"
         results[0] = warned("queues-blocked", "", found_text, step)
     if alone:
-        step = (
-            "start their consumers, or run `logcluster queue delete QUEUE` if one is no longer used; for a dead-letter "
-            "queue, see `logcluster dlq ls`"
-        )
+        step = "start their consumers, or run `logcluster queue delete QUEUE` if one is no longer used"
         results[1] = warned("queues-without-workers", "", f"unfinished records but no workers: {names(alone)}", step)
     stalls = [stall for facts in found for stall in facts.stalls]
     if stalled := [stall_name(stall) for stall in stalls if stall.reason not in ("blocked", "log-pinned")]:

@@ -139,7 +139,10 @@ def _backlog(now: Snapshot) -> list[Check]:
     if now.prepared is not None:
         checks += backlog_checks.undecided(now.prepared, now.time_ms)
     if now.queues or now.queues_error is None:
-        checks += backlog_checks.queues([one.facts for one in now.queues if one.facts is not None], now.time_ms)
+        known = (one.facts for one in now.queues if one.facts is not None)
+        checks += backlog_checks.queues(
+            backlog_checks.without_dead_letter_queues(known, now.dead_letters or ()), now.time_ms
+        )
     if now.dead_letters is not None and (
         now.dead_letters_error is None or any(one.undecided_count for one in now.dead_letters)
     ):

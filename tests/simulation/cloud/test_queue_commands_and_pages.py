@@ -21,6 +21,7 @@ from logcluster.model import errors
 from logcluster.model.cloud.queues import Redrive
 from logcluster.model.routing.entries import NamedQueue, resource_name
 from logcluster.node.queues import Queues
+from logcluster.overview import backlog_checks
 from logcluster.overview.node_pages import NodePages
 
 AUDIT = "audit <b>log/EU"
@@ -61,7 +62,7 @@ def play(monkeypatch):
 
 
 def test_every_queue_is_listed_under_its_own_name(play, capsys):
-    async def script(_cluster, _client):
+    async def script(_cluster, client):
         await queue.ls(JSON)
         rows = json.loads(capsys.readouterr().out)
         assert {row["name"]: (row["protocol"], row["state"], row["depth"], row["dead_letters"]) for row in rows} == {
@@ -71,6 +72,9 @@ def test_every_queue_is_listed_under_its_own_name(play, capsys):
             "orders": ("sqs", "no-workers", 1, 1),
             "dead": ("sqs", "no-workers", 1, 0),
         }
+        question = next(one for one in backlog_checks.QUESTIONS if one.name == "queues")
+        alone = question.judge(await question.ask(client), 0)[1]
+        assert alone.found == f"unfinished records but no workers: {AUDIT} (1 record), orders (1 record)"
         await dlq.ls(TABLE)
         assert re.search(f"{AUDIT} +parked +1 .*\ndead +dead +1 ", capsys.readouterr().out)
 
