@@ -61,6 +61,15 @@ QUORUM: Final = Dashboard(
 )
 
 _BY_QUEUE: Final = "{{group}} {{topic}}"
+_BY_NAME: Final = "{{name}} ({{protocol}}) {{topic}}"
+
+
+def _named(query: str) -> str:
+    """Add the labels that give a queue the name that its clients use."""
+    names = "max by (group, topic, name, protocol) (logcluster_queue_info{$nodes})"
+    return f"{query} * on (group, topic) group_left (name, protocol) {names}"
+
+
 _QUEUES: Final = Row(
     title="Queues",
     panels=(
@@ -90,7 +99,15 @@ _QUEUES: Final = Row(
             unit="ops",
             width=8,
         ),
-        graph("Workers", ("max by (group, topic) (logcluster_queue_workers{$nodes})", _BY_QUEUE), width=8),
+        graph(
+            "Consumers",
+            (_named("max by (group, topic) (logcluster_queue_workers{$nodes})"), _BY_NAME),
+            (
+                _named("(max by (group, topic) (logcluster_queue_has_receivers{$nodes}) > 0)"),
+                f"receivers of {_BY_NAME}",
+            ),
+            width=8,
+        ),
         graph(
             "Dead-lettered and dropped records",
             (rate("logcluster_queue_dead_letters_total", "group, topic"), f"dead letters {_BY_QUEUE}"),

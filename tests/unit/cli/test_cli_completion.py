@@ -17,6 +17,8 @@ from typer.testing import CliRunner
 from logcluster.cli import connection
 from logcluster.cli.app import app
 from logcluster.cli.command import Settings
+from logcluster.client.admin.queue_directory import directory_of
+from logcluster.client.admin.routing import DefinitionListing
 from logcluster.devcluster.layout import dev_ports
 from logcluster.devcluster.state import DevCluster
 
@@ -28,7 +30,7 @@ class Admin:
 
     def __init__(self) -> None:
         self.groups = self
-        self.queues = SimpleNamespace(list=self.list_queues)
+        self.queues = SimpleNamespace(directory=self.list_queues)
 
     async def list_topics(self, *, include_internal: bool) -> dict[str, Any]:
         names = ["orders", "payments", *(["__groups"] if include_internal else [])]
@@ -37,8 +39,9 @@ class Admin:
     async def list(self, *, allow_partial: bool) -> list[Any]:
         return [SimpleNamespace(group="billing", state="stable")]
 
-    async def list_queues(self, *, allow_partial: bool) -> list[Any]:
-        return [SimpleNamespace(group="workers", topic=topic) for topic in ("jobs", "orders")]
+    async def list_queues(self, *, allow_partial: bool) -> Any:
+        listings = [SimpleNamespace(group="workers", topic=topic) for topic in ("jobs", "orders")]
+        return directory_of([*listings, SimpleNamespace(group="sqs.mail", topic="sqs.mail")], DefinitionListing())
 
     async def list_brokers(self) -> list[Any]:
         return [SimpleNamespace(broker_id=number, host="h", grpc_endpoint="h:1", state="active") for number in (0, 1)]
@@ -81,7 +84,7 @@ def offered(typed: str) -> list[str]:
         ("logcluster broker drain ", ["0", "1"]),
         ("logcluster topic alter orders --unset flu", ["flush.mode"]),
         ("logcluster topic create x -c flu", ["flush.mode=sync"]),
-        ("logcluster queue pause ", ["workers"]),
+        ("logcluster queue pause ", ["mail", "workers"]),
         ("logcluster queue peek workers o", ["orders"]),
         ("logcluster queue policy set billing -c queue.pa", ["queue.paused=false"]),
         ("logcluster queue policy unset billing queue.paused queue.retry.j", ["queue.retry.jitter"]),

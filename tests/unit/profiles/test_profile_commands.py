@@ -23,6 +23,7 @@ from logcluster.cli.completion import complete_profiles
 from logcluster.cli.profile_scope import _LOCAL
 from logcluster.client.profiles.document import Profiles, format_profiles, parse_profiles
 from logcluster.client.profiles.settings import ConnectionSettings
+from logcluster.model.queue_names import native_name
 
 
 def run(line: str, **options: Any) -> Result:
@@ -172,6 +173,7 @@ def test_a_confirmation_names_the_profile(prod: Path, monkeypatch: pytest.Monkey
     monkeypatch.setattr(_NamedTextIOWrapper, "isatty", lambda _: True)
     monkeypatch.setattr(topics, "client_within", lambda _: nullcontext())
     monkeypatch.setattr(topics, "count_scheduled", AsyncMock(return_value=Scheduled(0, 0)))
+    monkeypatch.setattr("logcluster.cli.admin.queue._find", AsyncMock(return_value=native_name("g")))
     shown = run(line, input="n\n")
     assert shown.exit_code == 1 and "[profile prod] " in shown.stderr
 
