@@ -80,10 +80,17 @@ async def _queues(client: Client) -> list[QueueFacts]:
 
 def without_dead_letter_queues(found: Iterable[QueueFacts], letters: Iterable[DeadLetterListing]) -> list[QueueFacts]:
     """Leave out the queues that only hold dead letters. They need no consumers, and have their own check."""
+    counts = held_counts(letters)
+    return [facts for facts in found if facts.state != "no-workers" or counts[facts.group] < facts.depth]
+
+
+def held_counts(letters: Iterable[DeadLetterListing]) -> Counter[str]:
+    """Count the dead letters in each AMQP or SQS queue."""
     counts: Counter[str] = Counter()
     for listing in letters:
-        counts[listing.topic] += listing.undecided_count
-    return [facts for facts in found if facts.state != "no-workers" or counts[facts.group] < facts.depth]
+        if listing.holder is not None:
+            counts[listing.topic] += listing.undecided_count
+    return counts
 
 
 def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:

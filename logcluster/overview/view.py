@@ -16,6 +16,7 @@ from logcluster.client.admin.lag import LagSample, LagTotal, LagTrend, compare
 from logcluster.model.ids import TopicPartition
 from logcluster.model.queue_names import QueueName
 from logcluster.overview import scraped_metrics as names
+from logcluster.overview.backlog_checks import held_counts
 from logcluster.overview.cluster_checks import is_under_minimum
 from logcluster.overview.health import assess
 from logcluster.overview.refresh import is_denial
@@ -161,6 +162,8 @@ class QueueRow:
     hidden_partitions: int = 0
     """Partitions that are missing from the figures, because the caller may not describe their topics."""
     dead_letters: int | None = None
+    holds_dead_letters: bool = False
+    """Whether it has only the dead letters of other queues, so that it needs no consumers."""
     is_hidden: bool = False
     """Whether the caller may see the queue in the list, but may not describe it."""
 
@@ -256,6 +259,10 @@ def compare_in_steps(before: Snapshot, after: Snapshot) -> Steps[View]:
     waiting.sort(key=lambda listing: (-listing.undecided_count, listing.group))
     counts = dead_letter_counts(waiting, after.dead_letter_queues)
     queues = yield from each(after.queues, lambda queue: _queue_row(queue, counts[queue.group], after))
+    held = held_counts(waiting)
+    queues = [
+        replace(row, holds_dead_letters=True) if 0 < (row.depth or 0) <= held[row.group] else row for row in queues
+    ]
     queues.sort(key=lambda row: (not row.needs_operator, -(row.depth or 0), row.is_hidden, row.group))
     return View(
         time_ms=after.time_ms,
@@ -319,7 +326,9 @@ def _totals(
         size_bytes=_whole(_sum_of_known(topic.size_bytes for topic in own)) if own else 0,
         is_size_complete=all(topic.size_bytes is not None for topic in own),
         lag=_whole(lag),
-        depth=_whole(_sum_of_known(queue.depth for queue in queues)) if queues or after.queues_error else 0,
+        depth=_whole(_sum_of_known(0 if one.holds_dead_letters else one.depth for one in queues))
+        if queues or after.queues_error
+        else 0,
         dead_letters=None if after.dead_letters is None else sum(one.undecided_count for one in after.dead_letters),
     )
 

@@ -148,7 +148,7 @@ async def redrive(
     The source topic must be one that the group reads, or be named with `--where topic=NAME`.
 
     Before writing copies, the command lists the other groups that will receive them (those that you may describe),
-    and compacted topics, in which a copy replaces newer values of its key. On a terminal, it then asks for
+    MQTT topics, and compacted topics, in which a copy replaces newer values of its key. On a terminal, it then asks for
     confirmation. Afterwards it reports how many dead letters went to each topic, and why any
     were skipped. Skipped dead letters stay, and do not change the exit code; with `-o json`, `left` counts them.
 
@@ -173,9 +173,9 @@ async def redrive(
             with _reporting_progress(f"counting dead letters of {name}", "counted") as on_progress:
                 receipt = preview = await send(dry_run=True, on_progress=on_progress)
             _name_other_groups(name, preview.other_groups)
-            _warn_of_compaction(preview)
+            _warn_of_copies(preview)
         if not dry_run:
-            if preview and preview.compacted_topics:
+            if preview and (preview.compacted_topics or preview.mqtt_topics):
                 require_yes(settings, "Send the records anyway?", yes=yes)
             elif preview and preview.other_groups:
                 require_yes(settings, "Also send the records to these groups?", yes=yes)
@@ -261,7 +261,9 @@ def _reporting_progress(title: str, verb: str) -> Iterator[OnProgress]:
             raise
 
 
-def _warn_of_compaction(preview: DeadLetterReceipt) -> None:
+def _warn_of_copies(preview: DeadLetterReceipt) -> None:
+    for name in preview.mqtt_topics:
+        note(f"warning: MQTT subscribers of {name} will receive the messages again; to avoid that, use --only-group")
     for name in preview.compacted_topics:
         note(f"warning: {name} is compacted, so the copies replace any newer values of their keys")
     for name in preview.unchecked_topics:
@@ -273,6 +275,7 @@ def _side_effects(preview: DeadLetterReceipt) -> dict[str, object]:
         "other_groups": {name: list(groups) for name, groups in preview.other_groups.items()},
         "compacted_topics": list(preview.compacted_topics),
         "unchecked_topics": list(preview.unchecked_topics),
+        "mqtt_topics": list(preview.mqtt_topics),
     }
 
 

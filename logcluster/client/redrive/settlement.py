@@ -17,6 +17,7 @@ from logcluster.client.redrive.values import (
     DeadLetterReceipt,
     DeadLetterSelection,
 )
+from logcluster.core.mqtt.messages import QOS_HEADER
 from logcluster.model.error_families import RequestError
 from logcluster.model.errors import (
     InvalidRequest,
@@ -108,6 +109,11 @@ class DeadLetterJob:
         """These are settled, or would be."""
         topics = Counter(self.receipt.topics) + Counter(self.to or letter.history.topic for letter in batch)
         self.receipt = replace(self.receipt, count=self.receipt.count + len(batch), topics=dict(topics))
+        if self.writes_copies and self.to is None:
+            published = {
+                one.history.topic for one in batch if any(name == QOS_HEADER for name, _ in one.record.headers)
+            }
+            self.receipt = replace(self.receipt, mqtt_topics=tuple(sorted(published.union(self.receipt.mqtt_topics))))
         if self._on_progress is not None:
             self._on_progress(self.receipt)
 

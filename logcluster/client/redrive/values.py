@@ -88,6 +88,8 @@ class DeadLetterReceipt:
     """For the dry run of a redrive, the destinations in which the copies would replace newer values of their keys."""
     unchecked_topics: tuple[str, ...] = ()
     """For the dry run of a redrive, the destinations that may be compacted: the caller may not read their settings."""
+    mqtt_topics: tuple[str, ...] = ()
+    """For a redrive of copies, the topics that get MQTT messages back, which their subscribers receive again."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -123,6 +123,22 @@ def test_a_name_that_several_queues_have_never_selects_one_by_chance(play, capsy
     play(script)
 
 
+def test_a_redrive_warns_that_mqtt_subscribers_would_receive_its_copies(play, capsys):
+    async def script(_cluster, client):
+        await client.admin.create_topic("telemetry", partitions=1)
+        async with client.producer() as producer:
+            await producer.send("telemetry", b"21,5", key=b"sensors/1", headers={"mqtt.qos": b"1"})
+        async with client.queue("telemetry", group="readings") as worker:
+            await (await worker.read(1))[0].reject()
+        await asyncio.sleep(2)
+        await dlq.redrive(TABLE, "readings", dry_run=True)
+        assert "MQTT subscribers of telemetry" in capsys.readouterr().err
+        await dlq.redrive(TABLE, "readings", dry_run=True, only_group=True)
+        assert "MQTT" not in capsys.readouterr().err
+
+    play(script)
+
+
 def test_the_metrics_name_the_queues_and_count_their_consumers(play):
     async def script(cluster, _client):
         for _ in range(2):
@@ -176,6 +192,7 @@ def test_the_console_works_alike_for_every_protocol(play, name, group, failed):
                 await cluster.world.sleep_ms(3_000)
             listed = await read("/queues")
             assert f"{name} {group[:4].strip('.').upper()} No consumers 1" in listed and "Working" not in listed
+            assert "parked AMQP Holds dead letters 1" in listed and "No consumers" not in await read("/queues/parked")
             assert AUDIT in await read("/dead-letters") and AUDIT in await read("/")
             assert f"queue {name}" in await read("/topics") and f"queue {name}" in await read(f"/topics/{group}")
             assert "exclusive" in await read("/amqp-queues/%2F/replies")
@@ -183,6 +200,8 @@ def test_the_console_works_alike_for_every_protocol(play, name, group, failed):
 
             letters = f"/queues/{group}/dead-letters"
             assert failed in await read(letters) and failed in await read(f"{letters}/0/0")
+            assert "from " + name in await read(f"{letters}/send-back?partition=0&offset=0")
+            assert f"Produced to {name}" in await read(f"{letters}/0/0")
             preview = await visitor.get(f"{letters}/send-back")
             assert "The queue that they came from" in preview.text
             action = re.search(r'action="(/dead-letters/jobs/\w+)"', preview.text)[1]

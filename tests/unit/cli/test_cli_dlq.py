@@ -150,6 +150,7 @@ def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:
         "other_groups": {},
         "compacted_topics": [],
         "unchecked_topics": [],
+        "mqtt_topics": [],
     }
 
 

@@ -11,6 +11,7 @@ from typing import Final, Literal
 from logcluster.apps.console.jobs import Job
 from logcluster.apps.console.pages.dead_letters.index import OTHER_KEY, UNKNOWN_ORIGIN, ErrorGroup
 from logcluster.apps.console.pages.dead_letters.patterns import error_key
+from logcluster.apps.console.pages.dead_letters.reading import excerpt
 from logcluster.apps.console.pages.dead_letters.scans import Scan
 from logcluster.client.client import Client
 from logcluster.client.redrive.targets import DELETED, RedriveTargets
@@ -44,6 +45,8 @@ class Choice:
     """Whether they are messages of an AMQP or SQS queue."""
     original_offset: int | None = None
     """Set if the choice is a single dead letter."""
+    letter: DeadLetter | None = None
+    """That dead letter, as a list shows it."""
 
     @property
     def count(self) -> int:
@@ -83,6 +86,7 @@ def choose_one(scan: Scan, letter: DeadLetter) -> Choice:
         offsets={record.partition: range(record.offset, record.offset + 1)},
         origins={TopicPartition(history.topic, history.partition): 1},
         original_offset=history.offset,
+        letter=excerpt(letter),
         is_in_queue=scan.holder is not None,
     )
 

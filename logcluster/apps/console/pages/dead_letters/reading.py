@@ -63,7 +63,7 @@ async def read_excerpts(client: Client, scan: Scan, entries: Sequence[Entry]) ->
     for partition in sorted({partition for partition, _ in missing}):
         offsets = {offset for other, offset in missing if other == partition}
         async for letter in _read(client, scan, partition, offsets):
-            found[partition, letter.record.offset] = _excerpt(letter)
+            found[partition, letter.record.offset] = excerpt(letter)
     kept.update(found)
     for place in list(kept)[:-EXCERPTS_MAX]:
         del kept[place]
@@ -75,7 +75,8 @@ def _shortened(data: bytes) -> bytes:
     return data[: _EXCERPT_BYTES if find_schema_id(data) is None else LISTED_SIZE_BYTES_MAX + 1]
 
 
-def _excerpt(letter: DeadLetter) -> DeadLetter:
+def excerpt(letter: DeadLetter) -> DeadLetter:
+    """Return a dead letter with shortened contents."""
     record, history = letter.record, letter.history
     key, value = (data and _shortened(data) for data in (record.key, record.value))
     message = listable(record)

@@ -33,7 +33,7 @@ def is_paused(policy: Mapping[str, ConfigValue] | None) -> bool:
     return policy is not None and policy[PAUSED].value.strip().lower() == "true"
 
 
-def diagnose(facts: QueueFacts, *, paused: bool) -> list[Finding]:
+def diagnose(facts: QueueFacts, *, paused: bool, needs_consumers: bool = True) -> list[Finding]:
     """Everything that holds the queue up, the most serious first."""
     found = [*_blocks(facts), *_stalls(facts)]
     if facts.failures:
@@ -48,7 +48,7 @@ def diagnose(facts: QueueFacts, *, paused: bool) -> list[Finding]:
         text = "No records are delivered until it is resumed. Workers can finish those that they hold."
         found.append(Finding("Paused", "warning", "This queue is paused", text))
     # A broker that did not answer may have workers.
-    if facts.lacks_workers and not facts.failures:
+    if needs_consumers and facts.lacks_workers and not facts.failures:
         found.append(_unattended(facts))
     # A cloud queue has no retry delays: its senders have asked for the delay.
     if facts.depth and facts.delayed_count == facts.depth and not facts.is_cloud_queue:

@@ -65,7 +65,6 @@ async def all_queues(ctx: Context) -> Response:
         protocol=protocol,
         protocols={row.protocol for row in rows},
         counts=counts_of(observation),
-        holders={one.topic for one in observation.view.dead_letters or ()},
         depths={row.group: ctx.history.series("queue", row.group, "depth") for row in page.rows},
     )
 
@@ -78,7 +77,12 @@ async def _current(ctx: Context, row: QueueRow, name: QueueName) -> QueueRow:
         if described.value is not None:
             sample = QueueSnapshot(group=row.group, topics=row.topics, facts=described.value)
             current = queue_row(name, sample, row.dead_letters, ctx.clock.now_ms())
-            row = replace(current, in_per_second=row.in_per_second, out_per_second=row.out_per_second)
+            row = replace(
+                current,
+                in_per_second=row.in_per_second,
+                out_per_second=row.out_per_second,
+                holds_dead_letters=row.holds_dead_letters,
+            )
     # A pause shows as records that wait while none is in flight.
     if not row.depth or row.in_flight or name.is_exclusive:
         return replace(row, is_paused=False)

@@ -53,7 +53,9 @@ async def one_queue(ctx: Context, group: str) -> Response:
         records = await _peek(ctx, facts)
         policy, source, declared = await policy_task, await source_task, await declared_task
     paused = diagnosis.is_paused(policy.value)
-    findings = diagnosis.diagnose(facts, paused=paused)
+    scan = None if source.value is None else source.value.scan
+    is_holder = scan is not None and scan.topic == group and 0 < facts.depth <= scan.index.count
+    findings = diagnosis.diagnose(facts, paused=paused, needs_consumers=not is_holder)
     return ctx.render(
         "queues/queue.html",
         group=group,
@@ -62,7 +64,8 @@ async def one_queue(ctx: Context, group: str) -> Response:
         declared=declared,
         topics=sorted({one.topic for one in facts.partitions} | {one.topic for one in facts.failures}),
         findings=findings,
-        badge=diagnosis.status(facts, findings),
+        badge=("Holds dead letters", "warning") if is_holder and not findings else diagnosis.status(facts, findings),
+        is_holder=is_holder,
         paused=paused,
         policy=policy,
         policy_summary=policy.value and diagnosis.policy_summary(policy.value),
