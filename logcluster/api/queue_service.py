@@ -216,6 +216,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             oldest_timestamp_ms=item.oldest_timestamp_ms,
             leader_id=self._requests.broker_id,
             stall=None if item.stall is None else stall_to_message(item.stall),
+            is_paused=item.is_paused,
             has_receivers=item.has_receivers,
             consumer_count=item.consumer_count,
         )
@@ -240,6 +241,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             item,
             request.from_offset,
             request.max_records,
+            first_bytes_max=getattr(context, "answer_size_bytes_default", ANSWER_SIZE_BYTES_DEFAULT),
             timeout_ms=remaining_ms(context),
         )
         response = pb.PeekQueueResponse(next_offset=next_offset)

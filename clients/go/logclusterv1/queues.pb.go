@@ -1449,6 +1449,8 @@ type QueuePartitionDescription struct {
 	HasReceivers *bool `protobuf:"varint,14,opt,name=has_receivers,json=hasReceivers,proto3,oneof" json:"has_receivers,omitempty"`
 	// Of an AMQP queue: its consumers and other workers. All AMQP consumers share one session.
 	ConsumerCount *int32 `protobuf:"varint,15,opt,name=consumer_count,json=consumerCount,proto3,oneof" json:"consumer_count,omitempty"`
+	// Whether `queue.paused` stops deliveries.
+	IsPaused      bool `protobuf:"varint,16,opt,name=is_paused,json=isPaused,proto3" json:"is_paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1586,6 +1588,13 @@ func (x *QueuePartitionDescription) GetConsumerCount() int32 {
 		return *x.ConsumerCount
 	}
 	return 0
+}
+
+func (x *QueuePartitionDescription) GetIsPaused() bool {
+	if x != nil {
+		return x.IsPaused
+	}
+	return false
 }
 
 type QueueSessionDescription struct {
@@ -2678,7 +2687,7 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2(.logcluster.v1.QueuePartitionDescriptionR\n" +
 	"partitions\x12B\n" +
-	"\bsessions\x18\x02 \x03(\v2&.logcluster.v1.QueueSessionDescriptionR\bsessions\"\x87\x05\n" +
+	"\bsessions\x18\x02 \x03(\v2&.logcluster.v1.QueueSessionDescriptionR\bsessions\"\xa4\x05\n" +
 	"\x19QueuePartitionDescription\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
@@ -2696,7 +2705,8 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\x0eblocked_offset\x18\f \x01(\x03H\x00R\rblockedOffset\x88\x01\x01\x12/\n" +
 	"\x05stall\x18\r \x01(\v2\x19.logcluster.v1.QueueStallR\x05stall\x12(\n" +
 	"\rhas_receivers\x18\x0e \x01(\bH\x01R\fhasReceivers\x88\x01\x01\x12*\n" +
-	"\x0econsumer_count\x18\x0f \x01(\x05H\x02R\rconsumerCount\x88\x01\x01B\x11\n" +
+	"\x0econsumer_count\x18\x0f \x01(\x05H\x02R\rconsumerCount\x88\x01\x01\x12\x1b\n" +
+	"\tis_paused\x18\x10 \x01(\bR\bisPausedB\x11\n" +
 	"\x0f_blocked_offsetB\x10\n" +
 	"\x0e_has_receiversB\x11\n" +
 	"\x0f_consumer_count\"\xc2\x01\n" +

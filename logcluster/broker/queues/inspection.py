@@ -45,6 +45,7 @@ class DescribedPartition(NamedTuple):
     error: LogClusterError | None = None
     """Why there is no description."""
     stall: QueueStall | None = None
+    is_paused: bool = False
     has_receivers: bool = False
     consumer_count: int | None = None
 
@@ -132,6 +133,7 @@ class QueueInspector:
             end_offset=core.end_offset,
             oldest_timestamp_ms=timestamp_ms,
             stall=stall,
+            is_paused=core.policy.is_paused,
             has_receivers=queue.has_receivers,
         )
 
@@ -151,7 +153,14 @@ class QueueInspector:
         return timestamps_of(cut._replace(records=[record]))[0]
 
     async def peek(
-        self, group: str, item: NamesPartition, from_offset: int, count_max: int, *, timeout_ms: int
+        self,
+        group: str,
+        item: NamesPartition,
+        from_offset: int,
+        count_max: int,
+        *,
+        first_bytes_max: int,
+        timeout_ms: int,
     ) -> tuple[list[PeekedRecord], int]:
         """Unfinished records of one partition, and where to go on.
 
@@ -172,7 +181,7 @@ class QueueInspector:
                     begin, count_max - count, lambda offset: not core.is_finished(offset)
                 )
                 count = sum(len(portion.offsets) for portion in portions)
-            records = await self._unpack(portions, ANSWER_SIZE_BYTES_DEFAULT)
+            records = await self._unpack(portions, first_bytes_max)
         is_all = len(records) == count < count_max
         next_offset = queue.leadership.replica.last_stable_offset if is_all else records[-1].offset + 1
         return [PeekedRecord(record, _describe(core, record.offset)) for record in records], next_offset
@@ -248,12 +257,12 @@ class QueueInspector:
             raise QueueNotFound(group=group, topic=item.topic, partition=item.partition)
         return queue
 
-    async def _unpack(self, portions: Sequence[Portion], size_bytes_max: int) -> list[DecodedRecord]:
+    async def _unpack(self, portions: Sequence[Portion], first_bytes_max: int) -> list[DecodedRecord]:
         """Raises MessageTooLarge: the first record fits no answer."""
         if not portions:
             return []
         data = b"".join([portion.encode_within(BATCH_SIZE_BYTES_MAX) for portion in portions])
-        room = ResponseSpace(size_bytes_max, size_bytes_max, size_bytes_max)
+        room = ResponseSpace(ANSWER_SIZE_BYTES_DEFAULT, first_bytes_max, first_bytes_max)
         return (await self._unpacker.unpack(data, portions[0].offsets[0], room)).records
 
 

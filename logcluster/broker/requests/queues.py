@@ -34,6 +34,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.limits import (
+    ANSWER_SIZE_BYTES_DEFAULT,
     DEADLINE_MS_MAX,
     QUEUE_IN_FLIGHT_COUNT_MAX,
     QUEUE_RECORDS_PER_ANSWER_MAX,
@@ -130,7 +131,15 @@ class QueueRequests:
         return shown, sessions
 
     async def peek(
-        self, caller: Caller, group: str, item: NamesPartition, from_offset: int, count_max: int, *, timeout_ms: int
+        self,
+        caller: Caller,
+        group: str,
+        item: NamesPartition,
+        from_offset: int,
+        count_max: int,
+        *,
+        first_bytes_max: int = ANSWER_SIZE_BYTES_DEFAULT,
+        timeout_ms: int,
     ) -> tuple[list[PeekedRecord], int]:
         """Unfinished records and the next offset; they count against `consumer_byte_rate`. Cancellation: atomic."""
         self._access.check(caller, Operation.READ_GROUP, group)
@@ -139,7 +148,9 @@ class QueueRequests:
             raise InvalidRequest("the offset and the record count must not be negative")
         count_max = min(count_max or PEEKED_DEFAULT, PEEKED_MAX)
         self._quotas.browsing(caller)
-        records, next_offset = await self._inspector.peek(group, item, from_offset, count_max, timeout_ms=timeout_ms)
+        records, next_offset = await self._inspector.peek(
+            group, item, from_offset, count_max, first_bytes_max=first_bytes_max, timeout_ms=timeout_ms
+        )
         self._quotas.fetched(caller, sum(len(one.key or b"") + len(one.value or b"") for one, _ in records))
         return records, next_offset
 

@@ -704,6 +704,7 @@ class QueuePartitionDescription(_message.Message):
     STALL_FIELD_NUMBER: _builtins.int
     HAS_RECEIVERS_FIELD_NUMBER: _builtins.int
     CONSUMER_COUNT_FIELD_NUMBER: _builtins.int
+    IS_PAUSED_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     start_offset: _builtins.int
@@ -731,6 +732,8 @@ class QueuePartitionDescription(_message.Message):
     """
     consumer_count: _builtins.int
     """Of an AMQP queue: its consumers and other workers. All AMQP consumers share one session."""
+    is_paused: _builtins.bool
+    """Whether `queue.paused` stops deliveries."""
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail: ...
     @_builtins.property
@@ -755,10 +758,11 @@ class QueuePartitionDescription(_message.Message):
         stall: Global___QueueStall | None = ...,
         has_receivers: _builtins.bool | None = ...,
         consumer_count: _builtins.int | None = ...,
+        is_paused: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "_consumer_count", b"_consumer_count", "_has_receivers", b"_has_receivers", "blocked_offset", b"blocked_offset", "consumer_count", b"consumer_count", "error", b"error", "has_receivers", b"has_receivers", "stall", b"stall"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "_consumer_count", b"_consumer_count", "_has_receivers", b"_has_receivers", "archiving_count", b"archiving_count", "blocked_offset", b"blocked_offset", "consumer_count", b"consumer_count", "delayed_count", b"delayed_count", "depth", b"depth", "end_offset", b"end_offset", "error", b"error", "has_receivers", b"has_receivers", "in_flight_count", b"in_flight_count", "leader_id", b"leader_id", "oldest_timestamp_ms", b"oldest_timestamp_ms", "partition", b"partition", "stall", b"stall", "start_offset", b"start_offset", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "_consumer_count", b"_consumer_count", "_has_receivers", b"_has_receivers", "archiving_count", b"archiving_count", "blocked_offset", b"blocked_offset", "consumer_count", b"consumer_count", "delayed_count", b"delayed_count", "depth", b"depth", "end_offset", b"end_offset", "error", b"error", "has_receivers", b"has_receivers", "in_flight_count", b"in_flight_count", "is_paused", b"is_paused", "leader_id", b"leader_id", "oldest_timestamp_ms", b"oldest_timestamp_ms", "partition", b"partition", "stall", b"stall", "start_offset", b"start_offset", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__blocked_offset: _TypeAlias = _typing.Literal["blocked_offset"]  # noqa: Y015
     _WhichOneofArgType__blocked_offset: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset"]  # noqa: Y015
