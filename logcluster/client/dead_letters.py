@@ -66,7 +66,6 @@ BATCH_SIZE_BYTES_MAX: Final = 8 << 20
 WHERE: Final = ("reason", "error", "topic", "key")
 _RECORDS_PER_PAUSE: Final = 251
 
-Filter = Callable[[DeadLetter], bool]
 Where = Mapping[str, str]
 """Filters for dead letters: `reason`, `topic` and `key` match exactly, and `error` matches a substring."""
 
@@ -111,7 +110,11 @@ class DeadLetters:
             directory = directory or await admin.queues.directory(allow_partial=allow_partial)
             names.update(*directory.dead_letter_queues.values())
             groups = [group for group, name in directory.names.items() if name.protocol != "amqp"]
-            names.update(await fan_out(partial(configured_topic, admin), groups, limit=CONCURRENT_REQUESTS))
+            configured = await fan_out(partial(configured_topic, admin), groups, limit=CONCURRENT_REQUESTS)
+            for group, topic in zip(groups, configured, strict=True):
+                # The users of an SQS queue have no ACLs for its default topic, which rarely exists.
+                if directory.names[group].protocol == "native" or not topic.startswith(DEAD_LETTER_TOPICS):
+                    names.add(topic)
             self._surveys = {name: survey for name, survey in self._surveys.items() if name in names}
             self._queue_surveys = {name: survey for name, survey in self._queue_surveys.items() if name in names}
         else:
@@ -143,7 +146,7 @@ class DeadLetters:
             InvalidRequest: `where` has an unknown key.
             LogClusterError: The dead-letter topic cannot be read.
         """
-        is_wanted = _filter(where)
+        is_wanted = _Filter(where)
         try:
             source = await locate(self._client.admin, group, topic)
         except InvalidRequest as error:
@@ -219,7 +222,7 @@ class DeadLetters:
             to=to,
         )
         work.limit(select, should_stop)
-        is_wanted, source = _filter(where), await locate(admin, group, topic)
+        is_wanted, source = _Filter(where), await locate(admin, group, topic)
         if isinstance(source, LetterQueue) and await named_queue(admin, group):
             work.only_group = False  # the original is gone, and a copy reaches no other queue
         if to is None:
@@ -283,7 +286,7 @@ class DeadLetters:
         """
         work = DeadLetterJob(self._client.admin, self._context.clock, "purged", rate=None, on_progress=on_progress)
         work.limit(select, should_stop)
-        is_wanted = _filter(where)
+        is_wanted = _Filter(where)
         return await self._settle(
             group, await locate(self._client.admin, group, topic), work, is_wanted, dry_run=dry_run
         )
@@ -415,7 +418,7 @@ class DeadLetters:
         return found
 
     def _letters(
-        self, group: str, source: str | LetterQueue, is_wanted: Filter, work: DeadLetterJob | None = None
+        self, group: str, source: str | LetterQueue, is_wanted: _Filter, work: DeadLetterJob | None = None
     ) -> AsyncGenerator[DeadLetter, None]:
         """The undecided dead letters that are wanted, and that the job admits."""
         if isinstance(source, LetterQueue):
@@ -423,7 +426,7 @@ class DeadLetters:
         return self._in_topic(group, source, is_wanted, work)
 
     async def _in_topic(
-        self, group: str, topic: str, is_wanted: Filter, work: DeadLetterJob | None
+        self, group: str, topic: str, is_wanted: _Filter, work: DeadLetterJob | None
     ) -> AsyncGenerator[DeadLetter, None]:
         if not await self._exists(topic):
             return
@@ -444,7 +447,7 @@ class DeadLetters:
     # Settling.
 
     async def _settle(
-        self, group: str, source: str | LetterQueue, work: DeadLetterJob, is_wanted: Filter, *, dry_run: bool
+        self, group: str, source: str | LetterQueue, work: DeadLetterJob, is_wanted: _Filter, *, dry_run: bool
     ) -> DeadLetterReceipt:
         holder, name = (source, source.topic) if isinstance(source, LetterQueue) else (None, source)
         work.receipt = DeadLetterReceipt(group=group, topic=name, is_dry_run=dry_run)
@@ -487,41 +490,42 @@ class DeadLetters:
 
 
 async def _in_queue(
-    group: str, holder: LetterQueue, is_wanted: Filter, work: DeadLetterJob | None
+    group: str, holder: LetterQueue, is_wanted: _Filter, work: DeadLetterJob | None
 ) -> AsyncGenerator[DeadLetter, None]:
     offsets = None if work is None else work.selection.offsets
+    with_expired = is_wanted.fields.get("reason") == "expired"
     held_keys: set[bytes | None] = set()
     async with aclosing(holder.messages(holder.span if offsets is None else offsets.get(0, range(0)))) as messages:
         async for message in messages:
             if work is not None and work.stops():
                 return
-            letter = holder.letter_of(message.record, group)
+            letter = holder.letter_of(message.record, group, with_expired=with_expired or work is not None)
             if letter is None or not is_wanted(letter):
                 continue
             # The later messages of a FIFO group must not overtake one that stays.
             is_held = message.state in ("in_flight", "archiving") or message.record.key in held_keys
             if is_held and is_fifo(holder.topic):
                 held_keys.add(message.record.key)
-            if work is None or await work.admits(letter, IN_FLIGHT if is_held else holder.obstacle(letter, group)):
+            doubt = holder.doubt(letter, is_purge=work is not None and work.how == "purged", with_expired=with_expired)
+            if work is None or await work.admits(letter, IN_FLIGHT if is_held else doubt):
                 yield letter
 
 
-def _filter(where: Where | None) -> Filter:
-    """What decides whether a letter is meant."""
-    given = dict(where or {})
-    unknown = [name for name in given if name not in WHERE]
-    if unknown:
-        raise InvalidRequest(
-            f"dead letters cannot be filtered by {unknown[0]!r}", hint=f"use one of {', '.join(WHERE)}"
-        )
-    error, key = given.pop("error", ""), given.pop("key", None)
+class _Filter:
+    """Decides whether a dead letter matches a `where`."""
 
-    def is_wanted(letter: DeadLetter) -> bool:
+    def __init__(self, where: Where | None) -> None:
+        self.fields = dict(where or {})
+        if unknown := [name for name in self.fields if name not in WHERE]:
+            raise InvalidRequest(
+                f"dead letters cannot be filtered by {unknown[0]!r}", hint=f"use one of {', '.join(WHERE)}"
+            )
+        self._error, self._key = self.fields.pop("error", ""), self.fields.pop("key", None)
+
+    def __call__(self, letter: DeadLetter) -> bool:
         history = letter.history
         return (
-            error in history.error
-            and (key is None or key_of(letter.record) == key.encode())
-            and all(getattr(history, name) == value for name, value in given.items())
+            self._error in history.error
+            and (self._key is None or key_of(letter.record) == self._key.encode())
+            and all(getattr(history, name) == value for name, value in self.fields.items())
         )
-
-    return is_wanted

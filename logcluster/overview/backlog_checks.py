@@ -121,6 +121,9 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
     if stalled := [stall_name(stall) for stall in stalls if stall.reason not in ("blocked", "log-pinned")]:
         step = "run `logcluster queue describe GROUP` for the cause and the remedy"
         results[2] = warned("queues-stalled", "", f"no progress: {names(stalled)}", step)
+    if paused := [facts.title for facts in found if facts.is_paused and facts.depth]:
+        step = "run `logcluster queue resume QUEUE`"
+        results.append(warned("queues-paused", "", f"paused with unfinished records: {names(paused)}", step))
     if unknown := [facts.title for facts in found if facts.state == "unknown"]:
         step = "run `logcluster queue describe QUEUE` for the cause"
         results.append(warned("queues-unknown", "", f"the state is unknown: {names(unknown)}", step))

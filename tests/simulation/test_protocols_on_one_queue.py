@@ -1,6 +1,7 @@
 """A queue that several protocols use at once: transactions, native workers and deletion under live clients."""
 
 import asyncio
+from functools import partial
 from unittest import mock
 
 import pytest
@@ -9,7 +10,7 @@ from support.sim.relays import Relays
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
 from logcluster.model.caller import THIS_NODE
-from logcluster.model.errors import InvalidRequest, LogClusterError, PreconditionFailed
+from logcluster.model.errors import LogClusterError, PreconditionFailed
 from logcluster.runtime.scope import TaskScope
 
 
@@ -138,9 +139,21 @@ def test_no_topic_is_created_automatically_under_the_name_of_a_queue(name):
 @scenario
 async def test_the_marks_of_a_redrive_or_purge_are_not_written_to_an_amqp_queue(cluster, client):
     queue = await cluster.declare("letters")
-    for settle in (client.dead_letters.redrive, client.dead_letters.purge):
-        with pytest.raises(InvalidRequest, match="AMQP queue"):
-            await settle("g", topic=queue.topic)
+    await client.admin.create_topic("jobs", partitions=1)
+    await client.admin.alter_group_config("g", {"queue.dead.letter.topic": queue.topic})
+    async with client.producer() as producer:
+        await producer.send("jobs", b"job")
+    async with client.queue("jobs", group="g") as worker:
+        for settle in (
+            partial(client.dead_letters.redrive, only_group=True),
+            client.dead_letters.redrive,
+            client.dead_letters.purge,
+        ):
+            await (await worker.read(1))[0].reject()
+            await asyncio.sleep(2)
+            assert (await settle("g")).count == 1
+    assert await cluster.log_of(queue) == [b"job"] * 3
+    assert (await cluster.count(0, queue)).ready_count == 0
 
 
 @scenario

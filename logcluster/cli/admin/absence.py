@@ -84,6 +84,13 @@ async def note_namesakes(client: Client, group: str) -> None:
                 note(f"note: this does not affect {name.kind} {name}, whose group is {name.group}")
 
 
+async def note_no_queue(client: Client, group: str) -> None:
+    """Note that a group whose settings were changed has no queue, so that a typo is noticed."""
+    async with _best_effort():
+        if not await client.admin.queues.find(group) and not await _has_queue(client, group):
+            note(f"note: there is no queue {group!r} yet; check the name with `logcluster queue ls`")
+
+
 async def note_unknown_source(client: Client, group: str, topic: str | None) -> None:
     """Note a group or dead-letter topic that was not found, so that a typo does not look like "no dead letters"."""
     from logcluster.client.redrive.locations import locate, named_queue

@@ -29,6 +29,7 @@ from logcluster.cli.terminal import echo, hanging
 from logcluster.cli.values import settings_map
 
 if TYPE_CHECKING:
+    from logcluster.client.client import Client
     from logcluster.client.redrive.settlement import OnProgress
     from logcluster.client.redrive.values import DeadLetter, DeadLetterListing, DeadLetterReceipt
     from logcluster.model.queue_names import QueueName
@@ -90,7 +91,7 @@ async def show(
     has_more = False
     async with open_client(settings) as client:
         name, topic = await resolve(client, queue, has_letters=True), await resolve_topic(client, topic)
-        async for letter in client.dead_letters.read(name.group, where=settings_map(where or []), topic=topic):
+        async for letter in client.dead_letters.read(name.group, where=await _filters(client, where), topic=topic):
             if len(found) == limit:
                 has_more = True
                 break
@@ -161,9 +162,8 @@ async def redrive(
     """
     if only_group and to is not None:
         raise typer.BadParameter("--only-group and --to cannot be combined")
-    chosen = settings_map(where or [])
     async with open_client(settings) as client:
-        name = await resolve(client, queue, has_letters=True)
+        name, chosen = await resolve(client, queue, has_letters=True), await _filters(client, where)
         group, topic, to = name.group, await resolve_topic(client, topic), await resolve_topic(client, to)
         send = partial(
             client.dead_letters.redrive, group, where=chosen, topic=topic, only_group=only_group, to=to, rate=rate
@@ -185,7 +185,7 @@ async def redrive(
             await note_unknown_source(client, group, topic)
         elif not receipt.count:
             await note_standby(client)
-        shown = await titles(client, [group, *receipt.topics])
+        shown = await titles(client, [group, receipt.topic, *receipt.topics])
     verb = "would redrive" if dry_run else "redrove"
     _report(settings, receipt, shown, verb, "to", **_side_effects(preview or receipt))
     _note_missing_permission(receipt, "read" if only_group else "write")
@@ -222,14 +222,15 @@ async def purge(
 
     On a terminal, asks for confirmation. If the command is interrupted, run it again to continue.
     """
-    chosen = settings_map(where or [])
     async with open_client(settings) as client:
+        chosen = await _filters(client, where)
         name, topic = await resolve(client, queue, has_letters=True), await resolve_topic(client, topic)
         group = name.group
         if not (yes or dry_run or settings.is_json) and sys.stdin.isatty():
             counted = await client.dead_letters.purge(group, where=chosen, topic=topic, dry_run=True)
+            kept_in = (await titles(client, [counted.topic]))[counted.topic]
             if counted.count and not confirm(
-                f"Purge {count_text(counted.count, 'dead letter')} of {name}?", profile=settings.profile
+                f"Purge {count_text(counted.count, 'dead letter')} of {name} from {kept_in}?", profile=settings.profile
             ):
                 raise typer.Abort
         with _reporting_progress(f"purging dead letters of {name}", "purged") as on_progress:
@@ -238,8 +239,15 @@ async def purge(
             )
         if not receipt.count and not receipt.left:
             await note_unknown_source(client, group, topic)
-        shown = await titles(client, [group, *receipt.topics])
+        shown = await titles(client, [group, receipt.topic, *receipt.topics])
     _report(settings, receipt, shown, "would purge" if dry_run else "purged", "from")
+
+
+async def _filters(client: Client, where: list[str] | None) -> dict[str, str]:
+    chosen = settings_map(where or [])
+    if topic := await resolve_topic(client, chosen.get("topic")):
+        chosen["topic"] = topic
+    return chosen
 
 
 @contextmanager
@@ -292,6 +300,8 @@ def _report(
         for topic, count in sorted(receipt.topics.items())
     )
     text = f"{verb} {count_text(receipt.count, 'dead letter')} of {shown[receipt.group]}"
+    if receipt.topic != receipt.group and shown[receipt.topic] != receipt.topic:
+        text += f" in {shown[receipt.topic]}"
     facts = {
         "group": receipt.group,
         "topic": receipt.topic,

@@ -21,6 +21,7 @@ from logcluster.cli.admin.absence import (
     naming_other_kind,
     note_hidden,
     note_namesakes,
+    note_no_queue,
     note_standby,
 )
 from logcluster.cli.admin.group import YesOption, interval
@@ -52,7 +53,7 @@ from logcluster.cli.output import ask, done, note, print_json, print_rows, print
 from logcluster.cli.properties_column import with_properties
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
-from logcluster.model.errors import TopicAuthorizationFailed, UnknownTopicOrPartition
+from logcluster.model.errors import InvalidRequest, TopicAuthorizationFailed, UnknownTopicOrPartition
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
@@ -358,8 +359,23 @@ async def reset(
     done(settings, facts, f"the queue of {group} in {topic}-{partition} restarts at offset {offset}")
 
 
+async def _refuse_unless_empty(settings: Settings, name: QueueName) -> None:
+    """A script that has deleted a group's queue must not delete a namesake's messages when it runs again."""
+    async with client_within(settings) as client:
+        facts = await client.admin.queues.describe(name)
+    if facts.state != "idle":
+        raise InvalidRequest(
+            f"{name.kind} {name} is not empty, so it is deleted without a prompt only by the name of its group",
+            hint=f"run `logcluster queue delete {name.group} --yes`",
+        )
+
+
+def _is_asked(settings: Settings, *, yes: bool) -> bool:
+    return not (yes or settings.is_json) and sys.stdin.isatty()
+
+
 def _confirm(settings: Settings, group: str, effect: str, refusal: str, *, yes: bool) -> None:
-    if yes or settings.is_json or not sys.stdin.isatty():
+    if not _is_asked(settings, yes=yes):
         return
     if ask(f"{effect}. Type the name to confirm", profile=settings.profile) != group:
         raise CommandFailed(f"{refusal}: the name does not match", exit_code=ExitCode.FAILED)
@@ -376,7 +392,8 @@ async def delete(
 ) -> None:
     """Delete a queue.
 
-    An AMQP or SQS queue is deleted with its messages, and its consumers are cancelled.
+    An AMQP or SQS queue is deleted with its messages, and its consumers are cancelled. Without a prompt, one that has
+    messages must be named by its group, such as `amqp.orders`.
 
     Of a group, only the delivery state is deleted, and it must have no workers. The records and the policy are kept.
     The next worker starts at `queue.auto.offset.reset`.
@@ -387,6 +404,8 @@ async def delete(
     is_group = name.protocol == "native"
     if topics and not is_group:
         raise typer.BadParameter(f"--topic does not apply to an {name.kind}")
+    if not is_group and queue != name.group and not _is_asked(settings, yes=yes):
+        await _refuse_unless_empty(settings, name)
     what = f"the delivery state of {name}" if is_group else f"{name.kind} {name} with all its messages"
     _confirm(settings, queue, f"This deletes {what}", "not deleted", yes=yes)
     async with client_within(settings) as client, naming_other_kind(client, queue):
@@ -470,6 +489,7 @@ async def pause(settings: Settings, queue: QueueArgument) -> None:
     """
     async with _opened(settings, queue, "pause") as (client, name):
         await client.admin.alter_group_config(name.group, set={PAUSED: True})
+        await note_no_queue(client, name.group)
     text = f"paused {name}   (resume it: logcluster queue resume {shlex.quote(queue)})"
     done(settings, {"group": name.group, "paused": True}, text)
 

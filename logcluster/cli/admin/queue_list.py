@@ -25,7 +25,7 @@ NAME_COLUMNS: Final = ["queue", "protocol", "group", "topic"]
 COLUMNS: Final = [
     "queue", "protocol", "state", "depth", "in_flight", "oldest", "consumers", "dead_letters", "group", "topic",
 ]  # fmt: skip
-_FIGURES: Final = ("depth", "in_flight", "oldest_seconds", "consumers", "has_receivers")
+_FIGURES: Final = ("depth", "in_flight", "oldest_seconds", "consumers", "has_receivers", "is_paused")
 _CONCURRENT_REQUESTS: Final = 16
 
 Row = dict[str, object]
@@ -78,6 +78,7 @@ def table_row(row: Row, directory: QueueDirectory) -> Row:
     name, seconds = directory.name_of(str(row["group"])), row.get("oldest_seconds")
     return row | {
         "queue": str(name),
+        "state": "paused" if row.get("is_paused") else row.get("state"),
         "oldest": span_text(int(seconds * 1000)) if isinstance(seconds, float) else None,
         "consumers": "active" if row.get("has_receivers") and not row["consumers"] else row.get("consumers"),
         "topic": row["topic"] if name.protocol == "native" else None,
@@ -95,7 +96,7 @@ def _figures(facts: QueueFacts | LogClusterError, topic: object, now_ms: int) ->
         return {"state": "unknown", **dict.fromkeys(_FIGURES)}
     oldest_ms = age_ms(facts.oldest_timestamp_ms, now_ms)
     oldest_s = None if oldest_ms is None else oldest_ms / 1000
-    figures = facts.depth, facts.in_flight_count, oldest_s, facts.consumer_count, facts.has_receivers
+    figures = facts.depth, facts.in_flight_count, oldest_s, facts.consumer_count, facts.has_receivers, facts.is_paused
     return {"state": facts.state, **dict(zip(_FIGURES, figures, strict=True))}
 
 

@@ -66,9 +66,15 @@ async def resolve(client: Client, text: str, *, has_letters: bool = False) -> Qu
 
 async def resolve_topic(client: Client, text: str | None) -> str | None:
     """Return the topic of this name, or else that of the AMQP or SQS queue."""
-    if text is None or not await client.admin.queues.find(text) or text in await client.admin.list_topics():
+    if text is None or not (found := await client.admin.queues.find(text)):
         return text
-    return (await resolve(client, text)).group
+    if text in await client.admin.list_topics():
+        if others := [name.group for name in found if name.group != text]:
+            note(f"note: using the topic {text!r}; for the queue of this name, use {' or '.join(others)}")
+        return text
+    name = await resolve(client, text)
+    refuse_exclusive(name, "use")
+    return name.group
 
 
 async def titles(client: Client, groups: Collection[str]) -> dict[str, str]:

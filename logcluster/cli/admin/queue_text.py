@@ -55,6 +55,7 @@ def total_json(facts: QueueFacts, *, now_ms: int) -> dict[str, object]:
     return {
         **({"group": facts.group} if facts.name is None else name_json(facts.name)),
         "state": facts.state,
+        "is_paused": facts.is_paused,
         "depth": facts.depth,
         "in_flight": facts.in_flight_count,
         "delayed": facts.delayed_count,
@@ -81,7 +82,7 @@ def total_line(facts: QueueFacts, *, now_ms: int) -> str:
         parts.append(f"{facts.archiving_count:,} being dead-lettered")
     if facts.oldest_timestamp_ms is not None:
         parts.append(f"oldest {span_text(age_ms(facts.oldest_timestamp_ms, now_ms))} old")
-    parts += _consumers_text(facts)
+    parts += [*_consumers_text(facts), *["paused"] * facts.is_paused]
     blocked = [f"{item.topic}-{item.partition} blocked at {item.blocked_offset}" for item in facts.blocked]
     parts += blocked[:_BLOCKED_SHOWN_MAX]
     if len(blocked) > _BLOCKED_SHOWN_MAX:

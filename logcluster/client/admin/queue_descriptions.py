@@ -73,6 +73,8 @@ class QueuePartitionFacts:
     """
     consumer_count: int | None = None
     """The consumers of an AMQP queue, including its other workers. `None` if no AMQP client is attached."""
+    is_paused: bool = False
+    """Whether `queue.paused` stops deliveries. Always false if the leader is older than version 0.14."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,6 +130,11 @@ class QueueFacts:
         """Whether a receiver without a session holds records, or has asked for some in the last minute."""
         is_held = bool(self.in_flight_count) and not self.consumer_count
         return is_held or any(partition.has_receivers for partition in self.partitions)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether `queue.paused` stops deliveries."""
+        return any(partition.is_paused for partition in self.partitions)
 
     @property
     def state(self) -> QueueState:
@@ -234,6 +241,7 @@ def partition_facts(item: pb.QueuePartitionDescription) -> QueuePartitionFacts:
         oldest_timestamp_ms=item.oldest_timestamp_ms or None,
         leader_id=item.leader_id,
         stall=stall_from_message(item.stall) if item.HasField("stall") else None,
+        is_paused=item.is_paused,
         has_receivers=item.has_receivers if item.HasField("has_receivers") else None,
         consumer_count=item.consumer_count if item.HasField("consumer_count") else None,
     )

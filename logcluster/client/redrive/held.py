@@ -57,6 +57,16 @@ def copy_of(record: ConsumerRecord, destination: str) -> Message:
     return message._replace(headers=[*message.headers, (REDRIVE_COUNT_HEADER, b"%d" % (redrives_of(record) + 1))])
 
 
+def route_of(record: ConsumerRecord, destination: str) -> str | None:
+    """Return the name in ACLs of the exchange or queue to which the copy of an AMQP message claims to be published."""
+    if not destination.startswith(RESOURCE_PREFIXES) or "." not in destination or read_history(record.headers):
+        return None
+    death = death_of(_message(record))
+    if death is None or (not death.exchange and death.routing_key == death.queue):
+        return None  # without its key, it appears as published to its new queue, which is as good
+    return sibling_resource_name(destination, death.exchange or death.routing_key)
+
+
 def copy_id(topic_id: bytes, record: ConsumerRecord, destination: str) -> str:
     """Return a message ID that is the same in every attempt to redrive a message.
 

@@ -48,19 +48,28 @@ class LetterQueue:
         """The offsets that may be unfinished. Those that await a redelivery can be below the queue's start offset."""
         return range(self.state.end_offset if self.state.depth else 0)
 
-    def letter_of(self, record: ConsumerRecord, group: str) -> DeadLetter | None:
-        """Return a message as a dead letter of a group, or None. All dead letters belong to the queue's own group."""
+    def letter_of(self, record: ConsumerRecord, group: str, *, with_expired: bool = False) -> DeadLetter | None:
+        """Return a message as a dead letter of a group, or None. All dead letters belong to the queue's own group.
+
+        Args:
+            with_expired: whether an expired AMQP message counts although this queue has consumers.
+        """
         history = held.history_of(record)
-        if group not in (history.group, self.topic):
+        if group not in (history.group, self.topic) or (self.name.protocol == "amqp" and not history.group):
             return None
-        if self.name.protocol == "amqp" and (not history.group or (self.has_consumers and _may_be_delayed(history))):
+        if self.has_consumers and may_be_delayed(history) and not with_expired:
             return None
         return DeadLetter(record=record, history=history, redrive_count=held.redrives_of(record))
 
-    def obstacle(self, letter: DeadLetter, group: str) -> str | None:
-        """Return why a dead letter that was selected through a group must stay, if it must."""
-        if group == self.topic and _may_be_delayed(letter.history):
-            return "it has expired in another queue, which may be a delay queue; name that queue instead"
+    def doubt(self, letter: DeadLetter, *, is_purge: bool, with_expired: bool) -> str | None:
+        """Return why a message may be live work, and must therefore stay."""
+        if may_be_delayed(letter.history) and not with_expired:
+            return (
+                f"it has expired into {self.name.name!r}, which may be a work queue behind a delay queue; if it is "
+                "not, add `--where reason=expired`"
+            )
+        if is_purge and not letter.history.topic:
+            return f"it was sent to {self.name.name!r} directly, so only a purge of that queue discards it"
         return None
 
     async def messages(self, span: range) -> AsyncGenerator[QueuedRecord, None]:
@@ -103,7 +112,7 @@ class LetterQueue:
         return []
 
 
-def _may_be_delayed(history: LetterHistory) -> bool:
+def may_be_delayed(history: LetterHistory) -> bool:
     """AMQP applications delay messages by letting them expire into a work queue, which must not be purged."""
     return history.reason == "expired" and history.offset == held.UNKNOWN_OFFSET
 

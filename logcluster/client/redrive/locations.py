@@ -20,7 +20,7 @@ CONCURRENT_REQUESTS: Final = 16
 NO_DEAD_LETTER_QUEUE: Final = "no-dead-letter-queue"
 """The fact `reason` of the error for a queue whose dead letters are not kept."""
 _HINTS: Final = {
-    "amqp": "give it a dead-letter exchange that routes to a queue without one, for example with a policy",
+    "amqp": "give it a dead-letter exchange that routes to a queue without a time to live, for example with a policy",
     "sqs": "give it a RedrivePolicy with SetQueueAttributes",
 }
 
@@ -40,11 +40,14 @@ async def named_queue(admin: Admin, topic: str) -> QueueName | None:
     return found[0] if found else QueueName(name=topic, group=topic, protocol="amqp")
 
 
-async def locate(admin: Admin, group: str, topic: str | None) -> str | LetterQueue:
+async def locate(admin: Admin, group: str, topic: str | None, *, is_source: bool = False) -> str | LetterQueue:
     """Return the dead-letter topic of a group, which may not exist yet, or the queue that holds its dead letters.
 
+    Args:
+        is_source: the caller means the group's own failures, even if it is also a dead-letter queue.
+
     Raises:
-        InvalidRequest: The group is an AMQP or SQS queue without a dead-letter queue, or several have its letters.
+        InvalidRequest: The group is an AMQP or SQS queue without a dead-letter queue, or it is unclear which is meant.
     """
     if topic is None:
         source = await named_queue(admin, group)
@@ -53,6 +56,11 @@ async def locate(admin: Admin, group: str, topic: str | None) -> str | LetterQue
         topic = await configured_topic(admin, group)
         if source is not None and topic.startswith(DEAD_LETTER_TOPICS) and topic not in await admin.list_topics():
             return await _as_dead_letter_queue(admin, source)
+        if source is not None and source.protocol == "sqs" and not is_source and await _sources_of(admin, source):
+            raise InvalidRequest(
+                f"{source.name!r} is a dead-letter queue, and also has dead letters of its own",
+                hint=f"add `--topic {group}` for the messages in it, or `--topic {topic}` for those that failed there",
+            )
     holder = await named_queue(admin, topic)
     return topic if holder is None else await LetterQueue.open(admin, holder)
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, Literal
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.records import RecordsLost
 from logcluster.client.redrive import held
+from logcluster.client.redrive.destinations import Destinations
 from logcluster.client.redrive.letter_queues import LetterQueue
 from logcluster.client.redrive.targets import RedriveTargets
 from logcluster.client.redrive.values import (
@@ -68,6 +69,7 @@ class DeadLetterJob:
         self.to = to
         self._can_mark = False
         self.targets: RedriveTargets | None = None
+        self._destinations = Destinations(admin, to)
         self.rate = rate
         self.batch_records_max = BATCH_RECORDS_MAX if rate is None else max(1, min(BATCH_RECORDS_MAX, int(rate)))
         self.receipt = DeadLetterReceipt(group="", topic="")
@@ -97,6 +99,8 @@ class DeadLetterJob:
             return False
         if obstacle is None and self.targets is not None:
             obstacle = await self.targets.obstacle(letter.history)
+        if obstacle is None and self.writes_copies:
+            obstacle = await self._destinations.route_obstacle(letter)
         if obstacle is not None:
             self.leave(obstacle)
         return obstacle is None
@@ -124,6 +128,11 @@ class DeadLetterJob:
             producer: transactional, unless the letters are in a queue.
         """
         began_ms = self._clock.monotonic_ms()
+        refused = await self._destinations.without_room(batch) if self.writes_copies else {}
+        for why in refused.values():
+            self.leave(why)
+        if not (batch := [letter for index, letter in enumerate(batch) if index not in refused]):
+            return
         if holder is not None:
             await self._settle_in_queue(producer, batch, holder)
         else:

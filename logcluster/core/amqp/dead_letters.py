@@ -101,26 +101,14 @@ class Death(NamedTuple):
 
 
 def death_of(message: Message) -> Death | None:
-    """Return the failure that made a message a dead letter. Any publisher may have written its `x-death`.
-
-    That is the latest entry that is not an expiry, because a failed message may have waited in a delay queue since.
-    """
+    """Return the latest entry of a message's `x-death`, which any publisher may have written."""
     headers = fields.headers_of(split_properties(to_delivery(message, "").properties))
-    entries = headers.get("x-death")
     count = headers.get(REDRIVE_COUNT_HEADER)
-    deaths = []
-    for entry in entries if isinstance(entries, list) else ():
-        match entry:
-            case {
-                "queue": str(queue),
-                "reason": str(reason),
-                "exchange": str(exchange),
-                "routing-keys": [str(key), *_],
-            }:
-                deaths.append(
-                    Death(queue, reason, exchange, key, count if type(count) is int and 0 < count < 2**62 else 0)
-                )
-    return min(deaths, key=lambda death: death.reason == "expired", default=None)
+    count = count if type(count) is int and 0 < count < 2**62 else 0
+    match headers.get("x-death"):
+        case [{"queue": str(queue), "reason": str(why), "exchange": str(exchange), "routing-keys": [str(key), *_]}, *_]:
+            return Death(queue, why, exchange, key, count)
+    return None
 
 
 def revived(message: Message) -> Message | None:

@@ -19,18 +19,31 @@ class _Route(NamedTuple):
 def dead_letter_queues(definitions: Definitions) -> dict[str, tuple[str, ...]]:
     """Return the topics of the dead-letter queues of each queue that has some, by the queue's topic.
 
-    A queue that has a dead-letter exchange itself is only a step on the way, as in a retry loop. Only the keys of
-    direct exchanges are matched, so the result may include queues that no letter reaches.
+    The queues of a retry loop do not count: a delay queue passes its messages on, and those that it passes to a
+    queue with a dead-letter exchange are work. Only the keys of direct exchanges are matched, so the result may
+    include queues that no letter reaches.
     """
-    graph, by_route = _Graph(definitions), dict[_Route, tuple[str, ...]]()
+    graph, known = _Graph(definitions), dict[tuple[_Route, bool], tuple[str, ...]]()
     found = {}
     for queue in definitions.queues:
         if (route := _route_of(queue)) is not None:
-            if route not in by_route:
-                by_route[route] = graph.ends_of(route)
-            if by_route[route]:
-                found[queue.topic] = by_route[route]
+            if (key := (route, _is_delaying(queue))) not in known:
+                known[key] = tuple(sorted(one.topic for one in graph.targets_of(route) if _keeps(one, queue)))
+            topics = known[key]
+            if queue.topic in topics:  # a policy for all queues also matches the dead-letter queue
+                topics = tuple(topic for topic in topics if topic != queue.topic)
+            if topics:
+                found[queue.topic] = topics
     return found
+
+
+def _is_delaying(queue: NamedQueue) -> bool:
+    return queue.options.message_ttl_ms is not None and queue.options.dead_letter_exchange is not None
+
+
+def _keeps(target: NamedQueue, source: NamedQueue) -> bool:
+    is_work = _is_delaying(source) and target.options.dead_letter_exchange is not None
+    return target.owner is None and not _is_delaying(target) and not is_work
 
 
 def _route_of(queue: NamedQueue) -> _Route | None:
@@ -47,17 +60,16 @@ class _Graph:
             for key in (None, one.routing_key):
                 self._bindings.setdefault(_Route(one.virtual_host, one.source, key), []).append(one)
 
-    def ends_of(self, first: _Route) -> tuple[str, ...]:
-        routes, seen, ends = [first], {first}, set()
+    def targets_of(self, first: _Route) -> list[NamedQueue]:
+        routes, seen, queues = [first], {first}, {}
         for route in routes:
             for step in self._steps(route):
-                following = _route_of(step) if isinstance(step, NamedQueue) else step
-                if following is not None and following not in seen:
-                    seen.add(following)
-                    routes.append(following)
-                elif following is None and isinstance(step, NamedQueue) and step.owner is None:
-                    ends.add(step.topic)
-        return tuple(sorted(ends))
+                if isinstance(step, NamedQueue):
+                    queues[step.name] = step
+                elif step not in seen:
+                    seen.add(step)
+                    routes.append(step)
+        return list(queues.values())
 
     def _steps(self, route: _Route) -> Iterator[NamedQueue | _Route]:
         host, name, key = route

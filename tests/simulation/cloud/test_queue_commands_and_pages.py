@@ -81,8 +81,10 @@ def test_every_queue_is_listed_under_its_own_name(play, capsys):
     play(script)
 
 
-@pytest.mark.parametrize(("name", "failed", "waiting"), [(AUDIT, "poison", "waiting"), ("orders", "41", "42")])
-def test_the_commands_work_alike_for_every_protocol(play, capsys, name, failed, waiting):
+@pytest.mark.parametrize(
+    ("name", "holder", "failed", "waiting"), [(AUDIT, "parked", "poison", "waiting"), ("orders", "dead", "41", "42")]
+)
+def test_the_commands_work_alike_for_every_protocol(play, capsys, name, holder, failed, waiting):
     async def values(command):
         await command(JSON, name)
         return [row["value"] for row in json.loads(capsys.readouterr().out)]
@@ -95,8 +97,12 @@ def test_the_commands_work_alike_for_every_protocol(play, capsys, name, failed, 
         assert "no consumers" in await said(queue.describe)
         assert name in await said(dlq.show)
         assert (await values(queue.peek), await values(dlq.show)) == ([waiting], [failed])
-        assert await said(dlq.redrive) == f"redrove 1 dead letter of {name}: 1 to {name}\n"
+        assert await said(dlq.redrive) == f"redrove 1 dead letter of {name} in {holder}: 1 to {name}\n"
         assert (await values(queue.peek), await values(dlq.show)) == ([waiting, failed], [])
+        await said(queue.pause)
+        assert "paused" in await said(queue.lag)
+        with pytest.raises(errors.InvalidRequest, match="not empty"):
+            await said(queue.delete)
         assert "purged 2 records" in await said(queue.purge)
         assert await values(queue.peek) == []
         await said(queue.delete)

@@ -7,6 +7,7 @@ import pytest
 from support.sim.cloud_queues import CloudCluster
 
 from logcluster.broker.queues.partition_driver import RECEIVER_MS
+from logcluster.broker.relay.ports import BODY_SIZE_BYTES_MAX
 from logcluster.client.admin.queues import QueueAdmin
 from logcluster.client.redrive.settlement import IN_FLIGHT
 from logcluster.model import errors
@@ -146,22 +147,87 @@ async def test_messages_that_a_delay_queue_has_passed_on_are_not_purged_as_dead_
     await client.admin.routing.publish("", "wait", b"due")
     await asyncio.sleep(2)
     assert await listed(client) == {"wait": 1}
-    receipt = await client.dead_letters.purge("amqp.dead")
-    assert (receipt.count, list(receipt.left.values())) == (0, [1])
+    for settle in (client.dead_letters.purge, client.dead_letters.redrive):
+        for group in ("amqp.wait", "amqp.dead"):
+            receipt = await settle(group)
+            assert (receipt.count, list(receipt.left.values())) == (0, [1])
     await cluster.consume(0, cluster.catalog(0).view.queue("/", "dead"), credit=0)
-    assert await listed(client) == {}
-    assert (await client.dead_letters.purge("amqp.wait")).count == 0
+    assert (await listed(client), [letter async for letter in client.dead_letters.read("amqp.wait")]) == ({}, [])
     assert await bodies(client, "dead") == [b"due"]
+    assert (await client.dead_letters.purge("amqp.wait", where={"reason": "expired"})).count == 1
 
 
 @scenario
-async def test_a_failed_message_returns_to_its_queue_and_not_to_a_delay_queue_on_the_way(cluster, client):
+async def test_the_copies_that_a_retry_sends_to_another_service_are_no_dead_letters(cluster, client):
     to_wait = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "wait"}
-    await declare(client, dead={}, wait={"x-message-ttl": 10, **TO_DEAD}, jobs=to_wait)
+    await declare(client, audit={}, wait={"x-message-ttl": 10, "x-dead-letter-exchange": "amq.fanout"}, jobs=to_wait)
+    for name in ("jobs", "audit"):
+        await client.admin.routing.bind(Binding(source="amq.fanout", destination=name))
     await reject(client, "jobs", [b"1"])
     await asyncio.sleep(2)
-    assert (await client.dead_letters.redrive("amqp.jobs")).topics == {"amqp.jobs": 1}
-    assert await bodies(client, "jobs") == [b"1"]
+    with pytest.raises(errors.InvalidRequest):
+        await client.dead_letters.purge("amqp.jobs")
+    assert (await client.dead_letters.purge("amqp.audit")).count == 0
+    assert await bodies(client, "audit") == [b"1"]
+
+
+@scenario
+async def test_a_dead_letter_queue_that_a_policy_for_all_queues_matches_is_still_one(cluster, client):
+    await declare(client, dead=TO_DEAD, jobs=TO_DEAD)
+    await reject(client, "jobs", [b"1"])
+    assert await listed(client) == {"jobs": 1}
+
+
+@scenario
+async def test_a_dead_letter_queue_with_its_own_dead_letters_is_not_purged_by_guessing(cluster, client):
+    await fail_in_sqs(cluster, "mid", [1])
+    await cluster.create("front", redrive=Redrive("mid", 1))
+    with pytest.raises(errors.InvalidRequest, match="also has dead letters"):
+        await client.dead_letters.purge("sqs.mid")
+    assert (await client.dead_letters.purge("sqs.mid", topic="sqs.dead")).count == 1
+
+
+@scenario
+async def test_a_message_that_was_sent_to_a_dead_letter_queue_directly_is_not_purged_with_them(cluster, client):
+    await fail_in_sqs(cluster, "q", [1])
+    await cluster.send("dead", [2])
+    assert (await client.dead_letters.purge("sqs.dead")).count == 1
+    assert await cluster.drain("dead") == [2]
+
+
+@scenario
+async def test_a_copy_that_would_lose_its_routing_key_is_not_written(cluster, client):
+    await declare(client, dead={}, jobs=TO_DEAD)
+    await client.admin.routing.bind(Binding(source="amq.direct", destination="jobs", routing_key="k"))
+    await client.admin.routing.publish("amq.direct", "k", b"routed")
+    await client.admin.routing.get("jobs", outcome="reject")
+    await reject(client, "jobs", [b"direct"])
+
+    async def check_acl(_operation, _kind, name):
+        return mock.Mock(is_allowed=name != "amqp.amq.direct")
+
+    client.admin.check_acl = check_acl
+    await client.dead_letters.redrive("amqp.jobs")
+    assert (await bodies(client, "jobs"), await bodies(client, "dead")) == ([b"direct"], [b"routed"])
+
+
+@scenario
+async def test_a_redrive_pushes_no_message_out_of_a_queue_with_a_length_limit(cluster, client):
+    await declare(client, dead={}, jobs=TO_DEAD, small={"x-max-length": 2})
+    await reject(client, "jobs", [b"1", b"2", b"3"])
+    await client.admin.routing.publish("", "small", b"live")
+    assert (await client.dead_letters.redrive("amqp.jobs", to="amqp.small")).count == 1
+    assert (await bodies(client, "small"), await bodies(client, "dead")) == ([b"live", b"1"], [b"2", b"3"])
+
+
+@scenario
+async def test_the_largest_message_is_counted_and_redriven(cluster, client):
+    await declare(client, dead={}, jobs=TO_DEAD)
+    await reject(client, "jobs", [body := bytes(BODY_SIZE_BYTES_MAX)])
+    await asyncio.sleep(5)
+    assert await listed(client) == {"jobs": 1}
+    assert (await client.dead_letters.redrive("amqp.jobs")).count == 1
+    assert await bodies(client, "jobs") == [body]
 
 
 @scenario
@@ -169,7 +235,9 @@ async def test_a_queue_without_a_dead_letter_queue_says_so_and_keeps_its_message
     await cluster.create("plain")
     await cluster.send("plain", [1])
     loop = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "jobs"}
-    await declare(client, plain={}, retry=loop, jobs=loop | {"x-dead-letter-routing-key": "retry"})
+    await declare(
+        client, plain={}, retry=loop | {"x-message-ttl": 1_000}, jobs=loop | {"x-dead-letter-routing-key": "retry"}
+    )
     for group in ("sqs.plain", "amqp.plain", "amqp.jobs"):
         for settle in (client.dead_letters.redrive, client.dead_letters.purge):
             with pytest.raises(errors.InvalidRequest, match="neither has a dead-letter queue nor is one"):
@@ -204,7 +272,7 @@ async def test_a_made_up_history_does_not_reach_a_queue_that_has_other_dead_lett
 
 @scenario
 async def test_a_full_queue_leaves_its_dead_letters_where_they_are(cluster, client):
-    await declare(client, dead={}, jobs={"x-max-length": 2, "x-overflow": "reject-publish", **TO_DEAD})
+    await declare(client, dead={}, jobs={"x-max-length-bytes": 2, "x-overflow": "reject-publish", **TO_DEAD})
     await reject(client, "jobs", [b"1", b"2"])
     for body in (b"3", b"4"):
         await client.admin.routing.publish("", "jobs", body)

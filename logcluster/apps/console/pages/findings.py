@@ -29,6 +29,7 @@ _TITLES: Final = {
     "transactions-undecided": "Prepared transactions await a decision",
     "queues-blocked": "A failed record blocks a queue",
     "queues-stalled": "A queue is stalled",
+    "queues-paused": "A queue is paused",
     "queues-unknown": "The state of a queue is unknown",
     "queues-log-pinned": "An unfinished record keeps a queue's log on disk",
     "queues-without-workers": "Jobs are waiting for workers",
@@ -159,6 +160,7 @@ def _link(check: Check, view: View) -> Link | None:
                 if {
                     "queues-blocked": queue.blocked_partitions,
                     "queues-stalled": queue.stalled_partitions,
+                    "queues-paused": queue.is_paused,
                     "queues-unknown": queue.state == "unknown",
                 }.get(name, queue.depth and not queue.workers and not queue.has_receivers)
             ]

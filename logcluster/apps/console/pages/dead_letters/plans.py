@@ -49,6 +49,12 @@ class Choice:
     """That dead letter, as a list shows it."""
 
     @property
+    def is_of_expired(self) -> bool:
+        """Whether the user has singled out expired messages in a queue, which are otherwise left alone."""
+        chosen = self.letter.history if self.letter else self.error
+        return self.is_in_queue and chosen is not None and chosen.reason == "expired"
+
+    @property
     def count(self) -> int:
         """The number of dead letters."""
         return sum(self.origins.values())
@@ -233,13 +239,20 @@ async def settle(client: Client, job: Job[Settlement]) -> Literal["done", "stopp
         return job.is_stopping
 
     select = DeadLetterSelection(offsets=choice.offsets, matches=matches)
+    where = {"reason": "expired"} if choice.is_of_expired else None
     if settlement.way == "purge":
         receipt = await client.dead_letters.purge(
-            choice.group, topic=choice.topic, select=select, on_progress=on_progress, should_stop=should_stop
+            choice.group,
+            where=where,
+            topic=choice.topic,
+            select=select,
+            on_progress=on_progress,
+            should_stop=should_stop,
         )
     else:
         receipt = await client.dead_letters.redrive(
             choice.group,
+            where=where,
             topic=choice.topic,
             only_group=settlement.way == "group",
             to=settlement.plan.to,

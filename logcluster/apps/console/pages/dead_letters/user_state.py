@@ -80,7 +80,7 @@ async def find_source(ctx: Context, group: str, *, wait_ms: int = SCAN_WAIT_MS) 
         check_topic_name(named)
     await name_of(ctx, group)
     try:
-        found = await locate(ctx.client.admin, group, named or None)
+        found = await locate(ctx.client.admin, group, named or None, is_source=True)
     except InvalidRequest as error:
         if error.facts.get("reason") != NO_DEAD_LETTER_QUEUE:
             raise

@@ -62,7 +62,7 @@ async def delete(ctx: Context, group: str) -> Response:
 
 
 def _unconfirmed(ctx: Context, name: QueueName) -> Outcome[Any] | None:
-    if ctx.form.text("name") == name.name.strip():
+    if ctx.form.text("name") in (name.name.strip(), name.group):
         return None
     return Outcome(error=InvalidInput("the name does not match, so nothing was changed", field="name"))
 
