@@ -107,6 +107,8 @@ def _read_segment(
         )
         if is_wanted:
             problem = _damage(chunk, cursor, header) or problem or wrong_epoch(header, epochs)
+        elif segment.has_gaps:  # damage to its size or its last offset would look like a gap behind it
+            problem = _damage(chunk, cursor, header) or problem
         if problem is not None:
             raise segment.damaged(position + cursor, problem)
         if header.next_offset > end_offset:
@@ -318,7 +320,8 @@ def _newest_within(segments: Sequence[Segment], offsets: range, epochs: LeaderEp
                     return newest
                 if header.next_offset <= offsets.start or header.max_timestamp_ms <= newest or not header.record_count:
                     continue
-                if offsets.start <= header.base_offset and header.next_offset <= offsets.stop:
+                is_whole = header.record_count == header.last_offset_delta + 1  # compaction keeps the header's time
+                if is_whole and offsets.start <= header.base_offset and header.next_offset <= offsets.stop:
                     newest = header.max_timestamp_ms
                 else:
                     records = _records(segment, file, position, header)

@@ -275,3 +275,30 @@ def test_the_journal_takes_no_append_with_a_filler(storage):
         storage.log.flush()
     storage.log.append(record(6))
     assert storage.log.unflushed(2**16) == record(6)
+
+
+def compact_to_one_partial_batch(storage: Any) -> None:
+    """Leave offsets 1 and 2 of the first batch, whose newest record is removed, and then a gap."""
+    configure(storage)
+    keys_and_times = [(b"k", 0), (b"a", 1), (b"precious", 2), (b"k", 5_000)]
+    data = build_batch([(NOW_MS + after_ms, key, b"v", []) for key, after_ms in keys_and_times])
+    storage.log.append(stamp(data, base_offset=0, leader_epoch=0))
+    for offset in range(4, 30):
+        storage.log.append(record(offset, timestamp_ms=NOW_MS + offset, key=b"x" if offset == 6 else b"k"))
+    assert compact(storage)
+
+
+def test_a_batch_that_damage_has_shortened_is_not_passed_over(storage):
+    compact_to_one_partial_batch(storage)
+    path, position, header = stored(storage)[0]
+    assert (header.last_offset_delta, header.record_count) == (3, 2)
+    with closing(storage.disk.open(path)) as file:
+        file.write_at(position + 26, b"\x01")
+        file.sync()
+    with pytest.raises(CorruptLog):
+        read(storage, 2)
+
+
+def test_the_newest_record_is_found_after_a_newer_one_was_compacted_away(storage):
+    compact_to_one_partial_batch(storage)
+    assert storage.log.newest_timestamp() == (29, NOW_MS + 29)
