@@ -11,7 +11,7 @@ from logcluster.api.amqp.listener import RULES
 from logcluster.api.amqp.prefetch import Prefetch, Window
 from logcluster.api.amqp.unsettled import Unsettled
 from logcluster.broker.relay.ports import Holder, Outcome
-from logcluster.core.amqp.messages import Content, to_delivery, with_delivery_count
+from logcluster.core.amqp.messages import Content, for_consumer
 from logcluster.model.errors import LogClusterError
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.model.routing.messages import Delivered
@@ -53,10 +53,8 @@ class Source:
 
     def content(self, delivered: Delivered) -> Content:
         """Return the AMQP form of a message."""
-        content = to_delivery(delivered.message, self.queue.name)
-        if self._has_counts and delivered.delivery_count > 1:
-            return content._replace(properties=with_delivery_count(content.properties, delivered.delivery_count - 1))
-        return content
+        earlier_count = delivered.delivery_count - 1 if self._has_counts and delivered.delivery_count > 1 else 0
+        return for_consumer(delivered.message, self.queue.name, earlier_count=earlier_count)
 
 
 Sent = tuple[Source, Delivered, int]

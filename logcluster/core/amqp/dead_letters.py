@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from logcluster.core.amqp import properties as fields
-from logcluster.core.amqp.messages import BCC_HEADER, copy_keys, record_headers, to_delivery
+from logcluster.core.amqp.messages import BCC_HEADER, HISTORY_HEADERS, copy_keys, record_headers, to_delivery
 from logcluster.core.amqp.properties import Properties, join_properties, split_properties, string_of
 from logcluster.core.amqp.tables import MalformedData, decode_value, encode_value, join_fields, raw_fields
 from logcluster.model.errors import PreconditionFailed
@@ -24,10 +24,6 @@ Cycles are detected by it and not by `x-death`, which clients copy when they pub
 DEATHS_MAX: Final = 64
 """The number of entries that `x-death` keeps, so that the content header still fits in a frame."""
 _HASH_BYTES: Final = 8
-_HISTORY_HEADERS: Final = frozenset(
-    [b"x-death", b"x-delivery-count"]
-    + [b"x-%b-death-%b" % (which, name) for which in (b"first", b"last") for name in (b"queue", b"reason", b"exchange")]
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +112,7 @@ def revived(message: Message) -> Message | None:
     if (death := death_of(message)) is None:
         return None
     properties = split_properties(to_delivery(message, "").properties)
-    headers = {name: value for name, value in fields.raw_headers_of(properties).items() if name not in _HISTORY_HEADERS}
+    headers = {name: value for name, value in fields.raw_headers_of(properties).items() if name not in HISTORY_HEADERS}
     headers[REDRIVE_COUNT_HEADER.encode()] = encode_value(death.redrive_count + 1)
     properties = fields.with_raw_headers(properties, headers)
     record = record_headers(death.exchange, join_properties(properties), properties)

@@ -37,6 +37,13 @@ COPIES_MAX: Final = 1_000
 """The number of routing keys that the `CC` and `BCC` headers may each have."""
 FOREIGN_HEADERS_BYTES_MAX: Final = 100_000
 """A content header must fit in one frame, so further headers of a record from another protocol are left out."""
+HISTORY_HEADERS: Final = frozenset(
+    [b"x-death", b"x-delivery-count"]
+    + [b"x-%b-death-%b" % (which, name) for which in (b"first", b"last") for name in (b"queue", b"reason", b"exchange")]
+)
+"""The application headers that brokers add to a message."""
+_PROPERTIES_BYTES_MAX: Final = 128 * 1024 - 20
+"""The largest frame, less its own fields and those of a content header."""
 _PERSISTENT: Final = b"\x02"
 _PRIORITY_MAX: Final = 255
 
@@ -202,3 +209,22 @@ def with_delivery_count(properties: bytes, count: int) -> bytes:
     found = split_properties(properties)
     headers = fields.raw_headers_of(found) | {b"x-delivery-count": encode_value(count)}
     return join_properties(fields.with_raw_headers(found, headers))
+
+
+def for_consumer(message: Message, queue_name: str, *, earlier_count: int = 0) -> Content:
+    """As `to_delivery`, but the properties fit in a frame. A strict client would fail on a larger one forever.
+
+    Args:
+        earlier_count: the value of `x-delivery-count`, or 0 for none.
+    """
+    content = to_delivery(message, queue_name)
+    if earlier_count:
+        content = content._replace(properties=with_delivery_count(content.properties, earlier_count))
+    if len(content.properties) <= _PROPERTIES_BYTES_MAX:
+        return content
+    # What an AMQP client has published fits without the headers that brokers add.
+    found = split_properties(content.properties)
+    own = {name: value for name, value in fields.raw_headers_of(found).items() if name not in HISTORY_HEADERS}
+    if len(properties := join_properties(fields.with_raw_headers(found, own))) <= _PROPERTIES_BYTES_MAX:
+        return content._replace(properties=properties)
+    return Content("", queue_name, _foreign_properties(message), content.body)

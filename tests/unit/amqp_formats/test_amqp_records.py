@@ -6,7 +6,8 @@ import pytest
 from pika import BasicProperties
 
 from logcluster.core.amqp.dead_letters import DEATHS_MAX, dead_letter
-from logcluster.core.amqp.messages import PROPERTIES_HEADER, Publication, to_delivery, with_delivery_count
+from logcluster.core.amqp.messages import PROPERTIES_HEADER, Publication, for_consumer, to_delivery, with_delivery_count
+from logcluster.core.amqp.named_properties import decode_properties, encode_properties
 from logcluster.core.amqp.tables import MalformedData, join_fields
 from logcluster.model.errors import PreconditionFailed
 from logcluster.model.header_names import PRIORITY_HEADER
@@ -151,3 +152,14 @@ def test_dead_lettering_keeps_the_types_of_other_headers():
     narrow = b"\x05float" + b"f\x3f\xc0\x00\x00"
     message = Publication("", "q", b"\x20\x00" + join_fields({b"float": narrow[6:]}), b"", NOW_MS).message
     assert narrow in to_delivery(dead_letter(message, queue("a"), "rejected", NOW_MS).message, "q").properties
+
+
+@pytest.mark.parametrize(
+    ("size", "expected"),
+    [(130_000, {"big", "x-death", "x-delivery-count"}), (131_030, {"big"}), (200_000, {"logcluster.key"})],
+)
+def test_a_delivery_fits_in_a_frame(size, expected):
+    encoded = encode_properties({"headers": {"big": "x" * size, "x-death": []}})
+    content = for_consumer(Message(b"q", b"body", [("amqp.properties", encoded)]), "q", earlier_count=1)
+    assert len(content.properties) <= 128 * 1024 - 8 - 12
+    assert (set(decode_properties(content.properties)["headers"]), content.body) == (expected, b"body")
