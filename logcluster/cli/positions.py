@@ -132,7 +132,7 @@ def time_ms(text: str, *, now_ms: int) -> int:
         return max(0, int(datetime.fromisoformat(text.upper()).astimezone().timestamp() * 1000))
     except (ValueError, OverflowError, typer.BadParameter) as error:
         raise typer.BadParameter(
-            f"{text!r} is not a valid position; use beginning, end, an offset, -5 (the last five records), or a time "
+            f"{text!r} is not a valid position; use beginning, end, an offset, -5 (the last five offsets), or a time "
             "such as -15m, -1h30m, today, yesterday, now, 2026-11-22T08:00 or @1700000000"
         ) from error
 

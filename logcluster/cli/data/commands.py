@@ -241,7 +241,9 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     """Write records to a topic, one per input line or CSV row.
 
     Stops at the first record that fails and reports its line number, how many records were acknowledged, and how many
-    have an unknown outcome. The summary goes to standard error, or to standard output with -o json.
+    have an unknown outcome. Later records may already have been sent.
+
+    The summary goes to standard error, or to standard output with -o json.
 
     --timeout limits how long each record waits for its acknowledgement (default: 2m). If it expires, the exit code is
     7.
@@ -419,7 +421,7 @@ FromOption = Annotated[
         "--from",
         metavar="POSITION",
         help=(
-            "Start position: beginning, end, an offset, -5 (the last five records of each partition), or "
+            "Start position: beginning, end, an offset, -5 (the last five offsets of each partition), or "
             "a time such as -15m, now, today, yesterday, 2026-11-22T08:00 (local time) or @1700000000 "
             "(Unix time)."
         ),
