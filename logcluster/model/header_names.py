@@ -25,5 +25,8 @@ NOT_BEFORE_HEADER: Final = "logcluster.not_before_ms"
 MESSAGE_ID_HEADER: Final = "logcluster.message_id"
 """The ID by which a record was de-duplicated when it was appended."""
 
+UNSEALED_HEADER: Final = "logcluster.unsealed_ms"
+"""In a standby's journal: the age of the copies that its newest complete cut lacks, as JSON."""
+
 CUT_TIME_HEADER: Final = "logcluster.cut_time_ms"
 """In a standby's journal: the time of its newest complete cut, in milliseconds since 1970, as decimal digits."""

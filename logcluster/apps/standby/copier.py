@@ -188,6 +188,7 @@ class Copier:
         }
         await stream.remove(partition for partition in stream.flows if partition not in marks)
         await self._topics.run(topics)
+        await self._record_first_copies(topics, cut.time_ms)
         await self._open([partition for partition in marks if partition not in stream.flows], cut.is_consistent)
         self._aim(topics, marks, ends, cut.time_ms)
         if rights is not None:
@@ -200,6 +201,13 @@ class Copier:
             gone |= deleted
             await stream.remove(partition for partition in stream.flows if partition.topic in gone)
         return gone
+
+    async def _record_first_copies(self, topics: Sequence[CutTopic], time_ms: int) -> None:
+        """An interrupted first copy of a compacted topic can miss tombstones too."""
+        head = self._journal.head
+        compacted = (head.links[topic.name].standby_id for topic in topics if topic.is_compacted)
+        if new := {topic_id: time_ms for topic_id in compacted if head.current_at_ms(topic_id) is None}:
+            await self._journal.write(unsealed_ms={**head.unsealed_ms, **new})
 
     async def _deleted(self, topics: Mapping[str, bytes]) -> set[str]:
         deleted = set()
@@ -311,7 +319,7 @@ class Copier:
             # Before the first seal there is nothing to promote, so no marker has to wait.
             track.aim(mark, is_safe=head.seal is None, start_offset=start_offset)
             track.has_seal = head.seal is not None
-            track.needs_every_offset = partition.topic in overdue
+            track.needs_every_offset = partition.topic in overdue and track.end_offset > 0
             track.stops_at_mark = partition.topic in compacted
         self._stream.route()
 
@@ -328,6 +336,7 @@ class Copier:
         warnings = (*self._metadata.warnings, *lowered, *self._source_warnings, *self._topics.warnings.values())
         await journal.write(
             seal=seal,
+            unsealed_ms=journal.head.left_out_of(seal),
             **self._topics.deletions(),
             owned=await self._metadata.store_owned(),
             topics=self.topic_statuses(),
@@ -346,6 +355,6 @@ class Copier:
 
 
 def _may_have_lost_tombstones(topic: CutTopic, head: Head, time_ms: int) -> bool:
-    if not topic.is_compacted or head.seal is None or head.links[topic.name].standby_id not in head.seal.marks:
+    if not topic.is_compacted or (current_ms := head.current_at_ms(head.links[topic.name].standby_id)) is None:
         return False
-    return time_ms - head.seal.time_ms > TopicConfig.from_overrides(topic.config).delete_retention_ms
+    return time_ms - current_ms > TopicConfig.from_overrides(topic.config).delete_retention_ms

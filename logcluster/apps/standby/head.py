@@ -10,6 +10,7 @@ from typing import Any, Final, Literal, NamedTuple
 from logcluster.apps.backup.cut import CutPartition
 from logcluster.apps.standby.values import FollowOptions, Problem, State, Status, TopicStatus
 from logcluster.model.errors import StandbyRefused
+from logcluster.model.header_names import CUT_TIME_HEADER, UNSEALED_HEADER
 
 VERSION: Final = 1
 SILENCE_MS_MAX: Final = 15_000
@@ -63,6 +64,8 @@ class Head:
         owned: the rights and settings that were copied, as the metadata records that would remove them. It outlasts
             a promotion, so that the old primary can learn what was deleted since.
         is_stopped: whoever wrote this head has ended.
+        unsealed_ms: for the copies that the seal lacks, by their ID: when the first copy began, or the time of the last
+            seal that had them. It is stored in a record header, because 0.13.0 rejects unknown fields.
     """
 
     source_id: str
@@ -78,6 +81,7 @@ class Head:
     topics: tuple[TopicStatus, ...] = ()
     problem: Problem | None = None
     warnings: tuple[str, ...] = ()
+    unsealed_ms: Mapping[str, int] = field(default_factory=dict)
 
     @property
     def is_following(self) -> bool:
@@ -92,6 +96,17 @@ class Head:
     def is_attended(self, now_ms: int) -> bool:
         """Whether the process that wrote this head is probably running."""
         return not self.is_stopped and now_ms - self.reported_ms <= SILENCE_MS_MAX
+
+    def current_at_ms(self, topic_id: str) -> int | None:
+        """A time when the source still had every value that is current in this copy; None if it is unknown."""
+        if self.seal is not None and topic_id in self.seal.marks:
+            return self.seal.time_ms
+        return self.unsealed_ms.get(topic_id)
+
+    def left_out_of(self, seal: Seal) -> dict[str, int]:
+        """The value of `unsealed_ms` that goes with the next seal."""
+        left = (link.standby_id for link in self.links.values() if link.standby_id not in seal.marks)
+        return {topic_id: time_ms for topic_id in left if (time_ms := self.current_at_ms(topic_id)) is not None}
 
     def first_needed_offset(self) -> int | None:
         """The oldest record of the journal that this head refers to."""
@@ -112,12 +127,22 @@ def blob_of(offsets: Iterable[int]) -> Blob:
 
 def encode_head(head: Head) -> bytes:
     """The value of a head's record."""
-    values = {name: getattr(head, name) for name in Head.__dataclass_fields__}
+    values = {name: getattr(head, name) for name in Head.__dataclass_fields__ if name != "unsealed_ms"}
     return json.dumps({"version": VERSION, **values}, default=asdict, separators=(",", ":")).encode()
 
 
-def decode_head(data: bytes) -> Head:
-    """Read the value of a head's record.
+def head_headers(head: Head) -> list[tuple[str, bytes]]:
+    """The headers of a head's record. With them, the brokers report the lag even if the follower has died."""
+    headers = []
+    if head.is_following and head.seal is not None:
+        headers.append((CUT_TIME_HEADER, b"%d" % head.seal.time_ms))
+    if head.is_following and head.unsealed_ms:
+        headers.append((UNSEALED_HEADER, json.dumps(head.unsealed_ms, separators=(",", ":")).encode()))
+    return headers
+
+
+def decode_head(data: bytes, headers: Iterable[tuple[str, bytes | None]] = ()) -> Head:
+    """Read a head's record.
 
     Raises:
         StandbyRefused: it is malformed, or of a later version.
@@ -135,6 +160,7 @@ def decode_head(data: bytes) -> Head:
             "topics": tuple(TopicStatus(**topic) for topic in values["topics"]),
             "problem": values["problem"] and Problem(**values["problem"]),
             "warnings": tuple(values["warnings"]),
+            "unsealed_ms": json.loads(dict(headers).get(UNSEALED_HEADER) or b"{}"),
         }
         return Head(**values)
     except (ValueError, TypeError, KeyError, AttributeError) as error:

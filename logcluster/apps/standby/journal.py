@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from logcluster.apps.backup.state.sections import read_metadata
-from logcluster.apps.standby.head import Blob, Head, blob_of, decode_head, encode_head
+from logcluster.apps.standby.head import Blob, Head, blob_of, decode_head, encode_head, head_headers
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.client import Client
@@ -23,7 +23,6 @@ from logcluster.client.fetching.stored_batches import FetchedBatches, OffsetRang
 from logcluster.client.producer import Producer
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError, NotReady, OffsetOutOfRange, ProducerFenced, StandbyFenced
-from logcluster.model.header_names import CUT_TIME_HEADER
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
 from logcluster.runtime.window import Window
@@ -85,7 +84,10 @@ async def read_head(client: Client, *, is_claimed: bool = False) -> Head | None:
         # The older heads are deleted as soon as a commit returns, which is before its marker is written.
         if value is None and offsets.start and (is_open or await offset_range() != offsets):
             raise NotReady(_INCOMPLETE)
-        return None if value is None else decode_head(value.columns().values[-1] or b"")
+        if value is None:
+            return None
+        columns = value.columns()
+        return decode_head(columns.values[-1] or b"", columns.headers[-1])
 
     head: Head | None = await calls.retry(
         attempt, is_worth_it=lambda error: error.retriable or isinstance(error, OffsetOutOfRange)
@@ -192,7 +194,7 @@ class Journal:
             try:
                 async with self._heads.transaction() as transaction:
                     written = await transaction.send(
-                        STANDBY_JOURNAL_TOPIC, encode_head(head), partition=HEADS, headers=_headers_of(head)
+                        STANDBY_JOURNAL_TOPIC, encode_head(head), partition=HEADS, headers=head_headers(head)
                     )
             except ProducerFenced as error:
                 raise StandbyFenced from error
@@ -275,11 +277,6 @@ class BlobWriter(Window):
 
     async def _write(self, index: int, chunk: bytes) -> None:
         self.offsets[index] = await self._send(chunk)
-
-
-def _headers_of(head: Head) -> list[tuple[str, bytes]]:
-    """The brokers report the lag as a metric, also when the follower has died."""
-    return [(CUT_TIME_HEADER, b"%d" % head.seal.time_ms)] if head.seal is not None and head.is_following else []
 
 
 def _chunks_of(data: bytes) -> list[bytes]:

@@ -9,7 +9,7 @@ from support.sim.backups import EAGER, send
 from support.sim.standby_pair import play
 
 from logcluster.apps.standby import ClusterSource, follow, journal
-from logcluster.apps.standby.copier import CUTS_TIMED
+from logcluster.apps.standby.copier import CUTS_TIMED, Copier
 from logcluster.apps.standby.head import encode_head
 from logcluster.model import errors
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
@@ -173,27 +173,61 @@ def test_records_that_the_source_deleted_before_they_were_copied_are_skipped():
     play(script)
 
 
-def test_a_compacted_topic_is_copied_and_a_missed_tombstone_is_a_divergence():
+async def compact(primary):
+    for _ in range(8):
+        await send(primary.client, "a", [b"filler"], key=b"other")
+        await primary.world.sleep_ms(2_000)
+
+
+async def create_compacted(primary):
     config = {"cleanup.policy": "compact", "segment.ms": 1_000, "delete.retention.ms": 5_000}
+    await primary.admin.create_topic("a", partitions=1, config=config | {"min.cleanable.dirty.ratio": 0.01})
+    await send(primary.client, "a", [b"1", b"2"], key=b"k")
+    await compact(primary)
 
-    async def compact(primary):
-        for _ in range(8):
-            await send(primary.client, "a", [b"filler"], key=b"other")
-            await primary.world.sleep_ms(2_000)
 
-    async def script(primary, standby):
-        await primary.admin.create_topic("a", partitions=1, config=config | {"min.cleanable.dirty.ratio": 0.01})
-        await send(primary.client, "a", [b"1", b"2"], key=b"k")
-        await compact(primary)
+async def fail_before_the_seal(standby, primary, monkeypatch):
+    async def fail(*_arguments):
+        raise InterruptedError
+
+    with monkeypatch.context() as patch, pytest.raises(InterruptedError):
+        patch.setattr(Copier, "_seal", fail)
         await standby.follow_once(primary)
+
+
+@pytest.mark.parametrize("history", ["followed", "excluded", "interrupted"])
+def test_a_compacted_topic_is_copied_and_a_missed_tombstone_is_a_divergence(history, monkeypatch):
+    async def script(primary, standby):
+        await create_compacted(primary)
+        await primary.admin.create_topic("b", partitions=1)
+        if history == "interrupted":
+            await fail_before_the_seal(standby, primary, monkeypatch)
+        else:
+            await standby.follow_once(primary)
         assert b"1" not in (values := await standby.committed("a")) and b"2" in values
 
         await send(primary.client, "a", [None], key=b"k")
         await compact(primary)
+        for _ in range(2 if history == "excluded" else 0):
+            await standby.follow_once(primary, exclude=("a",))
         with pytest.raises(errors.StandbyDiverged, match="missed deletions"):
             await standby.follow_once(primary)
         await standby.follow_once(primary, recopy=["a"])
         assert set(await standby.committed("a")) == {b"filler"}
+
+    play(script, settings=EAGER)
+
+
+def test_a_first_copy_that_is_resumed_in_time_may_pass_over_compacted_records(monkeypatch):
+    async def script(primary, standby):
+        await create_compacted(primary)
+        await primary.admin.alter_topic("a", {"delete.retention.ms": 60_000})
+        await primary.world.sleep_ms(60_000)
+        await fail_before_the_seal(standby, primary, monkeypatch)
+        await compact(primary)
+        await standby.follow_once(primary)
+        assert b"2" in await standby.committed("a")
+        assert (await journal.read_head(standby.client)).unsealed_ms == {}
 
     play(script, settings=EAGER)
 
