@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.dead_letter_topics import is_cloud_queue
 from logcluster.client.admin.queue_directory import QueueDirectory
-from logcluster.client.admin.topic_readers import groups_reading
+from logcluster.client.admin.topic_readers import first_unread, groups_reading
 from logcluster.client.admin.topics import find_topic
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
@@ -46,6 +46,7 @@ from logcluster.client.redrive.values import (
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     InvalidRequest,
+    QueueNotFound,
     UnknownTopicOrPartition,
 )
 from logcluster.model.limits import KIB, MIB
@@ -259,8 +260,8 @@ class DeadLetters:
     ) -> DeadLetterReceipt:
         """Discard undecided dead letters.
 
-        Settled dead letters at the start of each partition are also deleted from the log. Other records are never
-        deleted.
+        Settled dead letters at the start of each partition are also deleted from the log, as far as the groups that
+        read the dead-letter topic have processed them. Other records are never deleted.
 
         Args:
             group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
@@ -323,7 +324,10 @@ class DeadLetters:
                     await self._context.clock.sleep_ms(1)  # a mere yield starves a server on the same event loop
 
     async def _cloud_listings(self, name: QueueName) -> builtins.list[DeadLetterListing]:
-        state = (await LetterQueue.open(self._client.admin, name)).state
+        try:
+            state = (await LetterQueue.open(self._client.admin, name)).state
+        except QueueNotFound:
+            return []
         listing = DeadLetterListing(
             group=name.group,
             topic=name.group,
@@ -338,7 +342,7 @@ class DeadLetters:
     async def _amqp_listings(self, name: QueueName, directory: QueueDirectory) -> builtins.list[DeadLetterListing]:
         try:
             holder = await LetterQueue.open(self._client.admin, name)
-        except UnknownTopicOrPartition:  # deleted since it was listed
+        except (UnknownTopicOrPartition, QueueNotFound):  # deleted since it was listed, or on a standby
             return []
         if holder.has_consumers:  # it may be a busy work queue behind a delay queue
             return []
@@ -479,12 +483,14 @@ class DeadLetters:
         return work.receipt
 
     async def _delete_settled(self, topic: str) -> None:
-        """Delete the settled letters and marks at the beginning of each partition."""
+        """Delete the settled letters and marks at the beginning of each partition, unless they are another's work."""
         ends = await self._client.admin.list_offsets(topic)
+        unread = await first_unread(self._client.admin, topic, len(ends))
         before: dict[tuple[str, int], int] = {}
         for partition, undecided in (await self._find_undecided(topic, ends)).items():
-            if undecided.first_kept_offset > undecided.span.start:
-                before[topic, partition] = undecided.first_kept_offset
+            offset = min(undecided.first_kept_offset, unread.get(partition, ends[partition]))
+            if offset > undecided.span.start:
+                before[topic, partition] = offset
         if before:
             await self._client.admin.delete_records(before)
 

@@ -31,7 +31,7 @@ from logcluster.cli.values import settings_map
 if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.client.redrive.settlement import OnProgress
-    from logcluster.client.redrive.values import DeadLetter, DeadLetterListing, DeadLetterReceipt
+    from logcluster.client.redrive.values import DeadLetter, DeadLetterListing, DeadLetterReceipt, DeadLetterSelection
     from logcluster.model.queue_names import QueueName
 
 letters = new_group("Inspect, redrive and purge dead letters.")
@@ -68,6 +68,7 @@ async def ls(settings: Settings, allow_partial: AllowPartialOption = False) -> N
     async with open_client(settings) as client, explaining_offline(client, "queues", allow_partial=allow_partial):
         found = await client.dead_letters.groups(allow_partial=allow_partial)
         await note_hidden(client, "dead-letter topics")
+        await note_standby(client)
     print_rows(settings, [_listing(listing, is_json=settings.is_json) for listing in found], LIST_COLUMNS)
 
 
@@ -225,9 +226,10 @@ async def purge(
     async with open_client(settings) as client:
         chosen = await _filters(client, where)
         name, topic = await resolve(client, queue, has_letters=True), await resolve_topic(client, topic)
-        group = name.group
+        group, select = name.group, None
         if not (yes or dry_run or settings.is_json) and sys.stdin.isatty():
-            counted = await client.dead_letters.purge(group, where=chosen, topic=topic, dry_run=True)
+            counted, select = await _count_for_prompt(client, group, chosen, topic)
+            topic = counted.topic if counted.count else topic
             kept_in = (await titles(client, [counted.topic]))[counted.topic]
             if counted.count and not confirm(
                 f"Purge {count_text(counted.count, 'dead letter')} of {name} from {kept_in}?", profile=settings.profile
@@ -235,12 +237,29 @@ async def purge(
                 raise typer.Abort
         with _reporting_progress(f"purging dead letters of {name}", "purged") as on_progress:
             receipt = await client.dead_letters.purge(
-                group, where=chosen, topic=topic, dry_run=dry_run, on_progress=on_progress
+                group, where=chosen, topic=topic, dry_run=dry_run, on_progress=on_progress, select=select
             )
         if not receipt.count and not receipt.left:
             await note_unknown_source(client, group, topic)
         shown = await titles(client, [group, receipt.topic, *receipt.topics])
     _report(settings, receipt, shown, "would purge" if dry_run else "purged", "from")
+
+
+async def _count_for_prompt(
+    client: Client, group: str, where: Mapping[str, str], topic: str | None
+) -> tuple[DeadLetterReceipt, DeadLetterSelection]:
+    """Count what a purge would discard. The selection leaves out the dead letters that arrive later."""
+    from logcluster.client.redrive.values import DeadLetterSelection
+
+    spans: dict[int, range] = {}
+
+    def note_offset(letter: DeadLetter) -> bool:
+        spans[letter.record.partition] = range(letter.record.offset + 1)
+        return True
+
+    select = DeadLetterSelection(matches=note_offset)
+    counted = await client.dead_letters.purge(group, where=where, topic=topic, dry_run=True, select=select)
+    return counted, DeadLetterSelection(offsets=spans)
 
 
 async def _filters(client: Client, where: list[str] | None) -> dict[str, str]:
@@ -275,7 +294,7 @@ def _warn_of_copies(preview: DeadLetterReceipt) -> None:
     for name in preview.compacted_topics:
         note(f"warning: {name} is compacted, so the copies replace any newer values of their keys")
     for name in preview.unchecked_topics:
-        note(f"cannot tell whether {name} is compacted, because you may not read its settings")
+        note(f"cannot tell whether {name} is compacted or has a length limit, because you may not read its settings")
 
 
 def _side_effects(preview: DeadLetterReceipt) -> dict[str, object]:

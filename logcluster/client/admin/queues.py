@@ -197,8 +197,10 @@ class QueueAdmin:
             if group.is_exclusive:
                 return await self._describe_exclusive(group)
             if group.protocol != "native":
-                if await find_topic(AdminCalls(self._context), group.group) is None:
-                    raise QueueNotFound(f"{group.kind} {group.name!r} does not exist", hint="", group=group.group)
+                topic = await find_topic(AdminCalls(self._context), group.group)
+                if topic is None or topic.is_read_only:
+                    what = "does not exist" if topic is None else "is inactive, because this cluster is a standby"
+                    raise QueueNotFound(f"{group.kind} {group.name!r} {what}", hint="", group=group.group)
                 listings = [own_listing(group)]
             return replace(await self.describe(group.group, listings=listings), name=group)
         listed = [queue for queue in listings if queue.group == group]

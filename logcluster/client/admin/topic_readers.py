@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from logcluster.client.admin.cluster import Admin
-from logcluster.model.errors import GroupIdNotFound, QueueNotFound
+from logcluster.model.errors import GroupIdNotFound, LogClusterError, QueueNotFound
 
 
 async def queued_topics(admin: Admin, group: str, *, allow_partial: bool = False) -> set[str]:
@@ -26,6 +26,23 @@ async def queued_topics(admin: Admin, group: str, *, allow_partial: bool = False
 async def committed_topics(admin: Admin, group: str) -> set[str]:
     """The topics for which the group has committed offsets. Committing requires the right to read the topic."""
     return {name.topic for name in await admin.groups.offsets(group)}
+
+
+async def first_unread(admin: Admin, topic: str, partition_count: int) -> dict[int, int]:
+    """By partition, the first offset that some group has yet to process. It is 0 where that cannot be told."""
+    unread: list[tuple[int, int]] = []
+    try:
+        for group in sorted((await groups_reading(admin, [topic]))[topic]):
+            if topic not in await queued_topics(admin, group):
+                committed = await admin.groups.offsets(group)
+                unread += [(name.partition, one.offset) for name, one in committed.items() if name.topic == topic]
+                continue
+            for partition in range(partition_count):
+                found = await admin.queues.peek_once(group, topic, partition, 0, 1)
+                unread += [(partition, one.record.offset) for one in found]
+    except LogClusterError:
+        return dict.fromkeys(range(partition_count), 0)
+    return dict(sorted(unread, reverse=True))
 
 
 async def groups_reading(admin: Admin, topics: Collection[str]) -> dict[str, set[str]]:

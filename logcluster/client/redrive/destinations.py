@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from math import inf
+from typing import NamedTuple
 
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.redrive import held
@@ -11,6 +13,18 @@ from logcluster.client.redrive.values import DeadLetter
 from logcluster.model.denials import DENIAL_TYPES
 from logcluster.model.errors import QueueNotFound, UnknownTopicOrPartition
 from logcluster.model.rights import AclOperation, ResourceType
+from logcluster.model.routing.entries import RESOURCE_PREFIXES
+
+
+class _Room(NamedTuple):
+    """What a queue can take without dropping a message."""
+
+    record_count: float = inf
+    size_bytes: float = inf
+    doubt: str | None = None
+
+    def after(self, size_bytes: int) -> _Room:
+        return self._replace(record_count=self.record_count - 1, size_bytes=self.size_bytes - size_bytes)
 
 
 class Destinations:
@@ -38,27 +52,43 @@ class Destinations:
         return f"the copy would lose its routing key, because you may not write to {resource!r}"
 
     async def without_room(self, batch: Sequence[DeadLetter]) -> dict[int, str]:
-        """Return, by index, the letters that would take a queue over its length limit and so push others out."""
-        rooms: dict[str, int | None] = {}
+        """Return, by index, the letters that could take a queue over a limit and so push others out."""
+        rooms: dict[str, _Room] = {}
         found = {}
         for index, letter in enumerate(batch):
             topic = self._to or letter.history.topic
             room = rooms[topic] if topic in rooms else await self._room(topic)
-            rooms[topic] = None if room is None else room - 1
-            if room is not None and room <= 0:
-                found[index] = f"the queue in topic {topic!r} has reached its length limit"
+            rooms[topic] = room = room.after(len(letter.record.value or b""))
+            if room.record_count < 0 or room.size_bytes < 0:
+                found[index] = room.doubt or f"the queue in topic {topic!r} could exceed its length limit"
         return found
 
-    async def _room(self, topic: str) -> int | None:
-        """None if there is no limit, or if the caller may not read it."""
-        with suppress(UnknownTopicOrPartition, *DENIAL_TYPES.values()):
-            config = await self._admin.describe_config(topic)
-            if "queue.length.max" in config and (limit := int(config["queue.length.max"].value)) >= 0:
-                try:
-                    facts = await self._admin.queues.describe(config["queue.group"].value)
-                except QueueNotFound:
-                    return limit
-                # The limit applies to the ready records of each partition, and all copies may go to one.
-                ready = [one.depth - one.in_flight_count for one in facts.partitions if one.topic == topic]
-                return 0 if facts.failures else limit - max(ready, default=0)
-        return None
+    async def _room(self, topic: str) -> _Room:
+        try:
+            return await self._known_room(topic)
+        except UnknownTopicOrPartition:
+            return _Room()
+        except tuple(DENIAL_TYPES.values()):
+            if not topic.startswith(RESOURCE_PREFIXES):
+                return _Room()  # these rights were never needed for a topic
+            doubt = f"the queue may have a length limit; you need describe-configs on topic and group {topic!r}"
+            return _Room(record_count=0, doubt=doubt)
+
+    async def _known_room(self, topic: str) -> _Room:
+        config = {name: one.value for name, one in (await self._admin.describe_config(topic)).items()}
+        count_max, size_max = (int(config.get(name, -1)) for name in ("queue.length.max", "queue.bytes.max"))
+        if count_max < 0 and size_max < 0:
+            return _Room()
+        ready = 0
+        with suppress(QueueNotFound):
+            facts = await self._admin.queues.describe(config["queue.group"])
+            if facts.failures:
+                return _Room(record_count=0)
+            # The limits apply to the ready records of each partition, and all copies may go to one.
+            ready = max((one.depth - one.in_flight_count for one in facts.partitions if one.topic == topic), default=0)
+        # Brokers do not report the size of the ready records, so each counts as the largest possible.
+        is_dropping = size_max >= 0 and config["queue.overflow"] == "drop-head"
+        return _Room(
+            record_count=count_max - ready if count_max >= 0 else inf,
+            size_bytes=size_max - ready * int(config["max.message.bytes"]) if is_dropping else inf,
+        )

@@ -63,6 +63,8 @@ class LetterQueue:
 
     def doubt(self, letter: DeadLetter, *, is_purge: bool, with_expired: bool) -> str | None:
         """Return why a message may be live work, and must therefore stay."""
+        if self.has_consumers and self.name.protocol == "amqp":
+            return f"{self.name.name!r} has consumers, so its messages may be their work; if not, stop them first"
         if may_be_delayed(letter.history) and not with_expired:
             return (
                 f"it has expired into {self.name.name!r}, which may be a work queue behind a delay queue; if it is "

@@ -98,7 +98,10 @@ class Death(NamedTuple):
 
 def death_of(message: Message) -> Death | None:
     """Return the latest entry of a message's `x-death`, which any publisher may have written."""
-    headers = fields.headers_of(split_properties(to_delivery(message, "").properties))
+    properties = split_properties(to_delivery(message, "").properties)
+    if string_of(properties, fields.EXPIRATION) is not None:
+        return None  # dead-lettering removes it, so an application has published the message again, for a retry
+    headers = fields.headers_of(properties)
     count = headers.get(REDRIVE_COUNT_HEADER)
     count = count if type(count) is int and 0 < count < 2**62 else 0
     match headers.get("x-death"):

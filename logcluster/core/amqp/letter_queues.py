@@ -42,7 +42,8 @@ def _is_delaying(queue: NamedQueue) -> bool:
 
 
 def _keeps(target: NamedQueue, source: NamedQueue) -> bool:
-    is_work = _is_delaying(source) and target.options.dead_letter_exchange is not None
+    # A policy for all queues gives a dead-letter queue the route of its source.
+    is_work = _is_delaying(source) and _route_of(target) not in (None, _route_of(source))
     return target.owner is None and not _is_delaying(target) and not is_work
 
 

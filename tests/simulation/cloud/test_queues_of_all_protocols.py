@@ -151,10 +151,55 @@ async def test_messages_that_a_delay_queue_has_passed_on_are_not_purged_as_dead_
         for group in ("amqp.wait", "amqp.dead"):
             receipt = await settle(group)
             assert (receipt.count, list(receipt.left.values())) == (0, [1])
+    assert (await client.dead_letters.purge("amqp.wait", where={"reason": "expired"}, dry_run=True)).count == 1
     await cluster.consume(0, cluster.catalog(0).view.queue("/", "dead"), credit=0)
     assert (await listed(client), [letter async for letter in client.dead_letters.read("amqp.wait")]) == ({}, [])
     assert await bodies(client, "dead") == [b"due"]
-    assert (await client.dead_letters.purge("amqp.wait", where={"reason": "expired"})).count == 1
+
+
+@scenario
+async def test_the_messages_of_a_queue_with_consumers_are_not_settled_as_dead_letters(cluster, client):
+    await declare(client, dead={}, jobs=TO_DEAD)
+    await reject(client, "jobs", [b"refund"])
+    await cluster.consume(0, cluster.catalog(0).view.queue("/", "dead"), credit=0)
+    for settle in (client.dead_letters.purge, client.dead_letters.redrive):
+        for group in ("amqp.jobs", "amqp.dead"):
+            receipt = await settle(group)
+            assert receipt.count == 0 and "has consumers" in next(iter(receipt.left))
+    assert (await bodies(client, "jobs"), await bodies(client, "dead")) == ([], [b"refund"])
+
+
+@scenario
+async def test_a_retry_that_waits_for_its_own_expiration_is_no_dead_letter(cluster, client):
+    await declare(client, dead={}, jobs=TO_DEAD)
+    death = {"queue": "jobs", "reason": "rejected", "exchange": "", "routing-keys": ["jobs"], "count": 1}
+    for body, expiration in ((b"retry", {"expiration": "600000"}), (b"dead", {})):
+        await client.admin.routing.publish("", "dead", body, properties={"headers": {"x-death": [death]}, **expiration})
+    assert (await client.dead_letters.purge("amqp.jobs")).count == 1
+    assert await bodies(client, "dead") == [b"retry"]
+
+
+@scenario
+async def test_a_purge_keeps_the_records_that_other_groups_have_yet_to_process(cluster, client):
+    await client.admin.create_topic("jobs", partitions=1)
+    await client.admin.create_topic("slow", partitions=1)
+    await client.admin.alter_group_config("fast", {"queue.dead.letter.topic": "slow"})
+    fast, slow = client.leases("jobs", group="fast"), client.leases("slow", group="slow")
+    await fast.receive()
+    await slow.receive()
+    async with client.producer() as producer:
+        for value in (b"1", b"2", b"3"):
+            await producer.send("jobs", value)
+    await client.admin.queues.decide("fast", "jobs", 0, 0, 1, 2, decision="dead-letter")
+    await asyncio.sleep(2)
+    await client.admin.queues.decide("slow", "slow", 0, 0, decision="drop")
+    assert (await client.dead_letters.purge("fast")).count == 3
+    assert await client.admin.list_offsets("slow", "earliest") == [1]
+
+    await client.admin.queues.purge("slow")
+    await client.admin.groups.reset("audit", to=2, topics=["slow"])
+    await client.dead_letters.purge("fast")
+    assert await client.admin.list_offsets("slow", "earliest") == [2]
 
 
 @scenario
@@ -173,9 +218,10 @@ async def test_the_copies_that_a_retry_sends_to_another_service_are_no_dead_lett
 
 @scenario
 async def test_a_dead_letter_queue_that_a_policy_for_all_queues_matches_is_still_one(cluster, client):
-    await declare(client, dead=TO_DEAD, jobs=TO_DEAD)
+    await declare(client, dead=TO_DEAD, jobs=TO_DEAD, timed={"x-message-ttl": 3_600_000, **TO_DEAD})
     await reject(client, "jobs", [b"1"])
-    assert await listed(client) == {"jobs": 1}
+    await reject(client, "timed", [b"2"])
+    assert await listed(client) == {"jobs": 1, "timed": 1}
 
 
 @scenario
@@ -218,6 +264,24 @@ async def test_a_redrive_pushes_no_message_out_of_a_queue_with_a_length_limit(cl
     await client.admin.routing.publish("", "small", b"live")
     assert (await client.dead_letters.redrive("amqp.jobs", to="amqp.small")).count == 1
     assert (await bodies(client, "small"), await bodies(client, "dead")) == ([b"live", b"1"], [b"2", b"3"])
+
+
+@scenario
+async def test_a_redrive_pushes_no_message_out_of_a_queue_with_a_limit_in_bytes(cluster, client):
+    await declare(client, dead={}, jobs=TO_DEAD, small={"x-max-length-bytes": 10})
+    await reject(client, "jobs", [b"1111", b"2222", b"3333"])
+    for count in (2, 0):
+        assert (await client.dead_letters.redrive("amqp.jobs", to="amqp.small")).count == count
+    assert (await bodies(client, "small"), await bodies(client, "dead")) == ([b"1111", b"2222"], [b"3333"])
+
+
+@scenario
+async def test_a_redrive_does_not_assume_that_a_queue_with_hidden_settings_has_no_limit(cluster, client):
+    await declare(client, dead={}, jobs=TO_DEAD)
+    await reject(client, "jobs", [b"1"])
+    client.admin.describe_config = mock.AsyncMock(side_effect=errors.TopicAuthorizationFailed("denied"))
+    receipt = await client.dead_letters.redrive("amqp.jobs")
+    assert receipt.count == 0 and "describe-configs" in next(iter(receipt.left))
 
 
 @scenario

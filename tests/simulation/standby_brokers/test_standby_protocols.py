@@ -63,6 +63,17 @@ def test_an_amqp_consumer_waits_while_its_queue_is_read_only():
     run(CloudCluster(brokers=1), script)
 
 
+def test_the_queues_of_an_old_primary_are_reported_as_inactive():
+    async def script(cluster, world, client):
+        await cluster.declare("jobs", dead_letter_exchange="", dead_letter_routing_key="dead")
+        await demote(world, client, (await cluster.declare("dead")).topic)
+        assert await client.dead_letters.groups() == []
+        with pytest.raises(errors.QueueNotFound, match="is a standby"):
+            await client.dead_letters.redrive("amqp.jobs")
+
+    run(CloudCluster(brokers=1), script)
+
+
 def test_the_topic_of_a_standby_outlives_its_queue_and_is_adopted_again():
     async def script(cluster, world, client):
         old = await cluster.declare("jobs")

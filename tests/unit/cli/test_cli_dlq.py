@@ -85,6 +85,7 @@ class FakeClient(SimpleNamespace):
 def letters(monkeypatch: pytest.MonkeyPatch) -> FakeLetters:
     fake = FakeLetters()
     admin = SimpleNamespace(who_am_i=AsyncMock(return_value=SimpleNamespace(rights_apply=False)))
+    admin.list_topics = AsyncMock(return_value={})
     admin.queues = SimpleNamespace(find=AsyncMock(return_value=[]))
     monkeypatch.setattr(dlq, "open_client", lambda settings: FakeClient(dead_letters=fake, admin=admin))
     return fake
@@ -92,6 +93,20 @@ def letters(monkeypatch: pytest.MonkeyPatch) -> FakeLetters:
 
 def run(*words: str) -> Result:
     return CliRunner().invoke(app, ["dlq", *words])
+
+
+def test_a_purge_leaves_the_dead_letters_that_arrive_during_its_prompt(letters, monkeypatch):
+    held = [letter(0, None), letter(1, None)]
+
+    async def purge(group, *, select, dry_run, **_):
+        chosen = [one for one in held if select.offsets is None or one.record.offset in select.offsets[0]]
+        count = sum(map(select.matches or bool, chosen))
+        return DeadLetterReceipt(group=group, topic="dlq.workers", count=count, is_dry_run=dry_run)
+
+    letters.purge = purge
+    monkeypatch.setattr("typer.testing._NamedTextIOWrapper.isatty", lambda _: True)
+    monkeypatch.setattr(dlq, "confirm", lambda *_, **__: not held.append(letter(2, None)))
+    assert "purged 2 dead letters" in run("purge", "workers").output and len(held) == 3
 
 
 def test_groups_are_listed(letters: FakeLetters) -> None:
