@@ -316,7 +316,7 @@ async def purge(
     """Discard the records that wait in a queue.
 
     Records that consumers hold, or that are being dead-lettered, are not affected. Purged records remain in their topic
-    for other groups. On a terminal, asks you to confirm by typing the name.
+    for the other groups that read it. On a terminal, asks you to confirm by typing the name.
     """
     name = await _find(settings, queue, "purge")
     _confirm(settings, queue, f"This discards the waiting records of {name.kind} {name}", "not purged", yes=yes)
@@ -362,8 +362,10 @@ async def reset(
 async def _refuse_unless_empty(settings: Settings, name: QueueName) -> None:
     """A script that has deleted a group's queue must not delete a namesake's messages when it runs again."""
     async with client_within(settings) as client:
+        ends = await client.admin.list_offsets(name.group)
         facts = await client.admin.queues.describe(name)
-    if facts.state != "idle":
+    # The depth leaves out the messages behind an open transaction.
+    if facts.state != "idle" or any(one.end_offset < ends[one.partition] for one in facts.partitions):
         raise InvalidRequest(
             f"{name.kind} {name} is not empty, so it is deleted without a prompt only by the name of its group",
             hint=f"run `logcluster queue delete {name.group} --yes`",
@@ -395,8 +397,8 @@ async def delete(
     An AMQP or SQS queue is deleted with its messages, and its consumers are cancelled. Without a prompt, one that has
     messages must be named by its group, such as `amqp.orders`.
 
-    Of a group, only the delivery state is deleted, and it must have no workers. The records and the policy are kept.
-    The next worker starts at `queue.auto.offset.reset`.
+    Of a group, only the delivery state is deleted, and it must have no workers. The policy is kept, and so are the
+    records, unless their topic has `queue.delete.finished`. The next worker starts at `queue.auto.offset.reset`.
 
     On a terminal, asks you to confirm by typing the name.
     """

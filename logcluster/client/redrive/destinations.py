@@ -51,21 +51,21 @@ class Destinations:
             return None
         return f"the copy would lose its routing key, because you may not write to {resource!r}"
 
-    async def without_room(self, batch: Sequence[DeadLetter]) -> dict[int, str]:
+    async def without_room(self, batch: Sequence[DeadLetter], only_group: str | None) -> dict[int, str]:
         """Return, by index, the letters that could take a queue over a limit and so push others out."""
         rooms: dict[str, _Room] = {}
         found = {}
         for index, letter in enumerate(batch):
             topic = self._to or letter.history.topic
-            room = rooms[topic] if topic in rooms else await self._room(topic)
+            room = rooms[topic] if topic in rooms else await self._room(topic, only_group)
             rooms[topic] = room = room.after(len(letter.record.value or b""))
             if room.record_count < 0 or room.size_bytes < 0:
                 found[index] = room.doubt or f"the queue in topic {topic!r} could exceed its length limit"
         return found
 
-    async def _room(self, topic: str) -> _Room:
+    async def _room(self, topic: str, only_group: str | None) -> _Room:
         try:
-            return await self._known_room(topic)
+            return await self._known_room(topic, only_group)
         except UnknownTopicOrPartition:
             return _Room()
         except tuple(DENIAL_TYPES.values()):
@@ -74,18 +74,18 @@ class Destinations:
             doubt = f"the queue may have a length limit; you need describe-configs on topic and group {topic!r}"
             return _Room(record_count=0, doubt=doubt)
 
-    async def _known_room(self, topic: str) -> _Room:
+    async def _known_room(self, topic: str, only_group: str | None) -> _Room:
         config = {name: one.value for name, one in (await self._admin.describe_config(topic)).items()}
         count_max, size_max = (int(config.get(name, -1)) for name in ("queue.length.max", "queue.bytes.max"))
-        if count_max < 0 and size_max < 0:
+        if (count_max < 0 and size_max < 0) or only_group not in (None, config["queue.group"]):
             return _Room()
         ready = 0
         with suppress(QueueNotFound):
             facts = await self._admin.queues.describe(config["queue.group"])
             if facts.failures:
                 return _Room(record_count=0)
-            # The limits apply to the ready records of each partition, and all copies may go to one.
-            ready = max((one.depth - one.in_flight_count for one in facts.partitions if one.topic == topic), default=0)
+            # The limits apply to each partition, and all copies may go to one. Held records may become ready again.
+            ready = max((one.depth for one in facts.partitions if one.topic == topic), default=0)
         # Brokers do not report the size of the ready records, so each counts as the largest possible.
         is_dropping = size_max >= 0 and config["queue.overflow"] == "drop-head"
         return _Room(

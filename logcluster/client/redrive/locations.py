@@ -96,7 +96,7 @@ async def _as_dead_letter_queue(admin: Admin, queue: QueueName) -> LetterQueue:
         return await LetterQueue.open(admin, queue)
     raise InvalidRequest(
         f"{queue.kind} {queue.name!r} neither has a dead-letter queue nor is one, among the queues that you may see",
-        hint=_HINTS[queue.protocol],
+        hint=f"{_HINTS[queue.protocol]}; if it holds those of a deleted queue, add `--topic {queue.group}`",
         reason=NO_DEAD_LETTER_QUEUE,
     )
 

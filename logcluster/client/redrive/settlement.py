@@ -128,7 +128,8 @@ class DeadLetterJob:
             producer: transactional, unless the letters are in a queue.
         """
         began_ms = self._clock.monotonic_ms()
-        refused = await self._destinations.without_room(batch) if self.writes_copies else {}
+        group = self.receipt.group if self.only_group else None
+        refused = await self._destinations.without_room(batch, group) if self.how == "redriven" else {}
         for why in refused.values():
             self.leave(why)
         if not (batch := [letter for index, letter in enumerate(batch) if index not in refused]):

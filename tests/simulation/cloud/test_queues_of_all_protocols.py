@@ -276,6 +276,32 @@ async def test_a_redrive_pushes_no_message_out_of_a_queue_with_a_limit_in_bytes(
 
 
 @scenario
+async def test_a_redrive_leaves_room_for_the_messages_that_consumers_hold(cluster, client):
+    await declare(client, dead={}, jobs=TO_DEAD, small={"x-max-length": 1})
+    await reject(client, "jobs", [b"1"])
+    await client.admin.routing.publish("", "small", b"live")
+    await cluster.consume(0, cluster.catalog(0).view.queue("/", "small"), credit=1)
+    await asyncio.sleep(1)
+    assert (await facts_of(client, "small")).in_flight_count == 1
+    assert (await client.dead_letters.redrive("amqp.jobs", to="amqp.small")).count == 0
+
+
+@scenario
+async def test_a_redrive_to_one_group_respects_the_length_limit_of_that_group(cluster, client):
+    await client.admin.create_topic("jobs", partitions=1, config={"queue.group": "limited", "queue.length.max": 1})
+    async with client.producer() as producer:
+        await producer.send("jobs", b"dead")
+        for group in ("limited", "other"):
+            await client.leases("jobs", group=group).receive()
+            await asyncio.sleep(60)
+            await client.admin.queues.decide(group, "jobs", 0, 0, decision="dead-letter")
+        await asyncio.sleep(2)
+        await producer.send("jobs", b"live")
+    assert (await client.dead_letters.redrive("limited", only_group=True)).count == 0
+    assert (await client.dead_letters.redrive("other", only_group=True)).count == 1
+
+
+@scenario
 async def test_a_redrive_does_not_assume_that_a_queue_with_hidden_settings_has_no_limit(cluster, client):
     await declare(client, dead={}, jobs=TO_DEAD)
     await reject(client, "jobs", [b"1"])

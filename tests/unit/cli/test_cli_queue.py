@@ -6,7 +6,7 @@ import json
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, Self
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from support.protocol_records import sqs_record
@@ -28,6 +28,7 @@ from logcluster.client.admin.routing import DefinitionListing
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidConfig, InvalidRecordState, LeaderNotAvailable, QueueNotFound
 from logcluster.model.ids import TopicPartition
+from logcluster.model.queue_names import QueueName
 from logcluster.model.queues import QueueStall
 
 PAUSED = ConfigValue(key="queue.paused", value="true", is_default=False, default_value="false", description="Stop.")
@@ -280,6 +281,20 @@ def test_queues_are_forgotten(admin: FakeAdmin) -> None:
     admin.queues.error = QueueNotFound("group 'workers' has no queue")
     assert run("delete", "workers").exit_code == 3
     assert admin.queues.calls == [("delete", "workers", "jobs"), ("delete", "workers")]
+
+
+@pytest.mark.parametrize(("depth", "log_end", "is_deleted"), [(0, 5, True), (1, 5, False), (0, 9, False)])
+def test_a_script_deletes_a_queue_with_messages_only_by_its_group(admin, depth, log_end, is_deleted):
+    name = QueueName(name="mail", group="amqp.mail", protocol="amqp")
+    counts = dict.fromkeys(("partition", "in_flight_count", "delayed_count", "archiving_count"), 0)
+    state = replace(FACTS.partitions[0], depth=depth, end_offset=5, blocked_offset=None, stall=None, **counts)
+    admin.queues.find = AsyncMock(return_value=[name])
+    admin.queues.describe = AsyncMock(return_value=replace(FACTS, partitions=(state,), failures={}))
+    admin.list_offsets = AsyncMock(return_value=[log_end])
+    with patch("logcluster.cli.admin.queue_names._is_group", AsyncMock(return_value=False)):
+        assert ("is not empty" in run("delete", "mail", "--yes").output) != is_deleted
+    assert admin.queues.calls == [("delete", "amqp.mail")] * is_deleted
+    assert run("delete", "amqp.mail", "--yes").exit_code == 0
 
 
 def test_a_purge_reports_its_count(admin: FakeAdmin) -> None:
