@@ -309,8 +309,7 @@ class Copier:
     ) -> None:
         """Give each track its mark. `ends` are the offsets that had been copied before the cut."""
         head = self._journal.head
-        overdue = {topic.name for topic in topics if _may_have_lost_tombstones(topic, head, time_ms)}
-        compacted = {topic.name for topic in topics if topic.is_compacted}
+        compacted = {topic.name: TopicConfig.from_overrides(topic.config) for topic in topics if topic.is_compacted}
         for partition, (start_offset, mark) in marks.items():
             if mark < ends.get(partition, 0):
                 reason = f"the source's partition {partition.partition} ends at offset {mark}, before {ends[partition]}"
@@ -319,8 +318,12 @@ class Copier:
             # Before the first seal there is nothing to promote, so no marker has to wait.
             track.aim(mark, is_safe=head.seal is None, start_offset=start_offset)
             track.has_seal = head.seal is not None
-            track.needs_every_offset = partition.topic in overdue and track.end_offset > 0
             track.stops_at_mark = partition.topic in compacted
+            track.needs_every_offset, track.overdue_ms = False, None
+            if (config := compacted.get(partition.topic)) is not None:
+                age_ms = time_ms - (head.current_at_ms(head.links[partition.topic].standby_id) or time_ms)
+                now_ms = self._context.clock.monotonic_ms()
+                track.allow_gaps(now_ms, age_ms=age_ms, retention_ms=config.delete_retention_ms)
         self._stream.route()
 
     async def _seal(self, topics: Sequence[CutTopic], state: _State, time_ms: int) -> None:
@@ -352,9 +355,3 @@ class Copier:
         await self._offsets.run(offsets, partitions)
         await self._topics.finish_deletions()
         await journal.trim()
-
-
-def _may_have_lost_tombstones(topic: CutTopic, head: Head, time_ms: int) -> bool:
-    if not topic.is_compacted or (current_ms := head.current_at_ms(head.links[topic.name].standby_id)) is None:
-        return False
-    return time_ms - current_ms > TopicConfig.from_overrides(topic.config).delete_retention_ms

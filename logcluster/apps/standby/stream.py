@@ -224,6 +224,7 @@ class Stream:
             self._note(flow, fetched.error)
             return
         asked_offset = flow.track.wanted().offset
+        flow.track.on_time(self._clock.monotonic_ms())
         try:
             taken = flow.track.take(fetched)
         except CorruptMessage as error:

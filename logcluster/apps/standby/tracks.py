@@ -22,6 +22,8 @@ from logcluster.record.header import BatchHeader, check_crc, iterate_headers
 from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN, padding_batch
 
 OWN_TOPIC: Final = "this cluster has a topic of its own with that name"
+CUT_COPY_MS_MIN: Final = 600_000
+"""Copying one cut may always take this long, or a topic with a short `delete.retention.ms` could never be copied."""
 _NO_PRODUCER_ID: Final = RESTORED_PRODUCER_ID_MIN - 1
 """No cluster gets as far as allocating it."""
 
@@ -75,6 +77,7 @@ class Track:
         can_search: the source's earlier batches can be compared if the last one does not tell.
         has_seal: the standby has a sealed cut, which may count the log's records as unprocessed.
         needs_every_offset: compaction may have removed a tombstone that was not copied, so a gap is a divergence.
+        overdue_ms: the monotonic time from which that applies, if the copy of this cut takes so long.
         stops_at_mark: the standby would compact later records by settings that the source may have changed.
     """
 
@@ -92,6 +95,7 @@ class Track:
     can_search: bool = False
     has_seal: bool = True
     needs_every_offset: bool = False
+    overdue_ms: int | None = None
     stops_at_mark: bool = False
     _source_start_offset: int = 0
     _last_epoch: int = -1
@@ -134,6 +138,15 @@ class Track:
         self.source_end_offset = max(self.source_end_offset, mark)
         if is_safe:
             self.safe_offset = max(self.safe_offset, mark)
+
+    def allow_gaps(self, now_ms: int, *, age_ms: int, retention_ms: int) -> None:
+        """Accept the gaps of compaction for as long as the source keeps the tombstones that this copy lacks."""
+        left_ms = retention_ms - (age_ms if self.end_offset else 0)
+        self.needs_every_offset, self.overdue_ms = left_ms < 0, now_ms + max(left_ms, CUT_COPY_MS_MIN)
+
+    def on_time(self, now_ms: int) -> None:
+        """Call before `take`."""
+        self.needs_every_offset |= self.overdue_ms is not None and now_ms > self.overdue_ms
 
     def on_applied(self) -> None:
         """The cut is sealed, and the staged batches are in the log."""

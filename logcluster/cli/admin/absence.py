@@ -32,7 +32,9 @@ AllowPartialOption = Annotated[
     bool, typer.Option("--allow-partial", help="Omit entries whose coordinator is offline, instead of failing.")
 ]
 _TIMEOUT_MS: Final = 3_000
-_ON_A_STANDBY: Final = "this cluster is a standby, whose queues and schedules appear with `logcluster standby promote`"
+_ON_A_STANDBY: Final = (
+    "this cluster is a standby for some topics, whose queues and schedules appear with `logcluster standby promote`"
+)
 
 
 @asynccontextmanager

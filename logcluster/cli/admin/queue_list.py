@@ -68,7 +68,11 @@ async def counted_rows(client: Client, directory: QueueDirectory) -> list[Row]:
     return [
         row
         | _figures(found[str(row["group"])], row["topic"], now_ms)
-        | {"dead_letters": letters.get(str(row["group"]))}
+        | {
+            "dead_letters": None
+            if isinstance(found[str(row["group"])], LogClusterError)
+            else letters.get(str(row["group"]))
+        }
         for row in name_rows(directory)
     ]
 

@@ -8,9 +8,10 @@ import pytest
 from support.sim.backups import EAGER, send
 from support.sim.standby_pair import play
 
-from logcluster.apps.standby import ClusterSource, follow, journal
+from logcluster.apps.standby import ClusterSource, follow, journal, tracks
 from logcluster.apps.standby.copier import CUTS_TIMED, Copier
 from logcluster.apps.standby.head import encode_head
+from logcluster.apps.standby.stream import Stream
 from logcluster.model import errors
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 
@@ -214,6 +215,28 @@ def test_a_compacted_topic_is_copied_and_a_missed_tombstone_is_a_divergence(hist
             await standby.follow_once(primary)
         await standby.follow_once(primary, recopy=["a"])
         assert set(await standby.committed("a")) == {b"filler"}
+
+    play(script, settings=EAGER)
+
+
+def test_a_follower_that_stalls_within_a_cut_does_not_pass_over_a_tombstone(monkeypatch):
+    monkeypatch.setattr(tracks, "CUT_COPY_MS_MIN", 0)
+
+    async def script(primary, standby):
+        async def stall(stream, reach_marks=Stream.reach_marks):
+            await compact(primary)
+            stream.route = route.__get__(stream)
+            stream.route()
+            return await reach_marks(stream)
+
+        await create_compacted(primary)
+        await standby.follow_once(primary)
+        await send(primary.client, "a", [None], key=b"k")
+        route = Stream.route
+        monkeypatch.setattr(Stream, "route", lambda _: None)
+        monkeypatch.setattr(Stream, "reach_marks", stall)
+        with pytest.raises(errors.StandbyDiverged, match="missed deletions"):
+            await standby.follow_once(primary, timeout_ms=60_000)
 
     play(script, settings=EAGER)
 
