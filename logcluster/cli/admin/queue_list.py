@@ -65,14 +65,11 @@ async def counted_rows(client: Client, directory: QueueDirectory) -> list[Row]:
     if errors:
         note(f"warning: {count_text(len(errors), 'queue')} could not be counted: {errors[0].message}")
     letters, now_ms = await _dead_letters(client, directory), SystemClock().now_ms()
+    letters = {group: count for group, count in letters.items() if not isinstance(found.get(group), LogClusterError)}
     return [
         row
         | _figures(found[str(row["group"])], row["topic"], now_ms)
-        | {
-            "dead_letters": None
-            if isinstance(found[str(row["group"])], LogClusterError)
-            else letters.get(str(row["group"]))
-        }
+        | {"dead_letters": letters.get(str(row["group"]))}
         for row in name_rows(directory)
     ]
 
