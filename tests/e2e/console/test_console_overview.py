@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 
 import pytest
@@ -53,8 +54,16 @@ async def test_a_newcomer_goes_from_an_empty_cluster_to_its_findings_and_brokers
         await expect(page.get_by_text("Broker, active controller")).to_be_visible()
         await check_page(page)
 
+        typed = asyncio.Event()
+
+        async def after_typing(route):
+            await typed.wait()
+            await route.continue_()
+
+        await page.route("**/console.js*", after_typing, times=1)
         await page.get_by_role("link", name="Partitions", exact=True).click()
         await page.get_by_role("searchbox").fill("ORDERS")
+        typed.set()
         await expect(page.locator("tbody tr")).to_have_count(1)
         await expect(page.locator("tbody tr")).to_contain_text("Leader")
         await check_page(page)

@@ -53,6 +53,10 @@ on("input", "form[data-instant]", (form) => {
     refresh();
   }, TYPING_PAUSE_MS);
 });
+// On a slow connection, the user can type before this script has loaded.
+for (const field of document.querySelectorAll("form[data-instant] input[type=search]")) {
+  if (field.value !== field.defaultValue) field.dispatchEvent(new Event("input", { bubbles: true }));
+}
 
 document.addEventListener("keydown", (event) => {
   const search = document.querySelector("main input[type=search]");
