@@ -39,6 +39,10 @@ def make_batch(*, records: int, value_size: int, timestamp_ms: int) -> bytes:
     return builder.build()
 
 
+def epochs_from(epochs, offset):
+    return {max(start, offset): epoch for epoch, start in epochs}
+
+
 class LogUnderPowerLoss(RuleBasedStateMachine):
     """The model: batches appended so far, and how far they are flushed, committed and cut at the start."""
 
@@ -76,7 +80,7 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
 
     @property
     def end(self) -> int:
-        return self.batches[-1][1] if self.batches else self.log_start
+        return max(self.log_start, self.batches[-1][1] if self.batches else 0)  # the start can lie in a gap
 
     # -- what an owner does -----------------------------------------------------------------------------------------
 
@@ -284,6 +288,9 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
         found = [tuple(entry) for entry in self.log.leader_epochs.entries]
         if self.log_start == self.end and len(found) <= 1:
             self.epochs = found  # the epoch of what is gone may be forgotten or not
+        first = next((base for base, after, _, _ in self.batches if after > self.log_start), self.log_start)
+        if first > self.log_start and epochs_from(found, first) == epochs_from(self.epochs, first):
+            self.epochs = found  # and it may cover the gap before the first batch
         self.committed = self.log.high_watermark = max(self.log.log_start_offset, min(self.committed, self.end))
 
     def forget_epochs(self) -> None:

@@ -74,7 +74,7 @@ async def test_only_large_responses_wait_for_memory(kind, body):
         start = {
             "acquire": bench.take,
             "lease": lambda: lease(bench, "g"),
-            "peek": lambda: inspector.peek("g", name("g"), 0, 1, timeout_ms=1_000),
+            "peek": lambda: inspector.peek("g", name("g"), 0, 1, first_bytes_max=2 * len(BODY), timeout_ms=1_000),
             "lease-peek": lambda: leader(bench).peek(pb.PeekVisibleRequest(queue=name("g"), count_max=1), 1_000),
         }[kind]
         async with queue.reader.reserve(10**6, 10**6):
