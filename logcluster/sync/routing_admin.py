@@ -16,7 +16,7 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
 
     Declaring an equivalent entry again, and deleting one that does not exist, succeed and change nothing. On a
     cluster with users, a virtual host must be created before its entries. Every call raises
-    `UnsupportedVersion` if the brokers are older than version 0.9.
+    `UnsupportedVersion` if the brokers are older than version 0.13.
     """
 
     _target: _RoutingAdmin

@@ -9,7 +9,7 @@ clusterDomain: cluster.local
 
 image:
   repository: logcluster
-  # Default: the chart's version. The chart needs 0.6.0 or newer.
+  # Default: the chart's version. The chart needs 0.13.0 or newer.
   tag: ""
   # Takes precedence over the tag.
   digest: ""
@@ -146,7 +146,7 @@ external:
   allowAnonymous: false
 
 # The object store for topics with remote.storage.enable=true; see docs/reference/tiering.md. It needs an image of
-# 0.12.0 or newer.
+# 0.13.0 or newer.
 tiering:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It must not change while the store holds records.
   url: ""
@@ -173,7 +173,7 @@ apply:
   # Deletes objects that are not listed, for each kind that is present above. This deletes topics with their records.
   prune: false
 
-# The web console, as the Deployment and Service NAME-console. It needs an image of 0.7.0 or newer. Visitors log in as
+# The web console, as the Deployment and Service NAME-console. It needs an image of 0.13.0 or newer. Visitors log in as
 # users of the cluster. It has one replica, because it keeps logins and charts in memory.
 console:
   enabled: false
@@ -208,7 +208,7 @@ console:
   nodeSelector: {}
   tolerations: []
 
-# The schema registry, as the Deployment and Service NAME-registry. It needs an image of 0.8.0 or newer. It keeps its
+# The schema registry, as the Deployment and Service NAME-registry. It needs an image of 0.13.0 or newer. It keeps its
 # state in the topic _schemas, and serves HTTPS if tls.enabled is true.
 schemaRegistry:
   enabled: false
@@ -229,7 +229,7 @@ schemaRegistry:
   tolerations: []
 
 # Makes this cluster a standby of another: the Deployment NAME-standby runs `logcluster standby follow`. It needs an image
-# of 0.12.0 or newer. Disable it after a promotion.
+# of 0.13.0 or newer. Disable it after a promotion.
 standby:
   enabled: false
   # The cluster to follow: HOST:PORT, or kafka://HOST:PORT for Apache Kafka.

@@ -60,7 +60,7 @@ class Answers:
     external_domain: str = ""
     external_anonymous: bool = False
     single_address: bool = False
-    """Whether brokers advertise their external name to each other too, as in overlays from before version 0.6.0."""
+    """Whether brokers advertise their external name to each other too, as in overlays from version 0.2.0."""
     stable_addresses: bool = True
     zones: bool = True
     shrink_policy: bool = True

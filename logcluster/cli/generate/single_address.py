@@ -1,4 +1,4 @@
-"""The external access of overlays from before version 0.6.0, in which a broker has one address for all purposes.
+"""The external access of overlays from version 0.2.0, in which a broker has one address for all purposes.
 
 The brokers of such a cluster replicate through their load balancers, so these files must not change while it runs.
 """

@@ -159,7 +159,7 @@ class QueueAdmin:
 
         Raises:
             ClusterAuthorizationFailed: The caller lacks the describe-configs permission on the cluster.
-            UnsupportedVersion: The broker runs a version before 0.6.0.
+            UnsupportedVersion: The broker runs a version before 0.13.0.
         """
         request = admin_pb2.ListConfiguredGroupsRequest()
         response = await AdminCalls(self._context).ask(lambda stubs: stubs.admin.ListConfiguredGroups, request)
@@ -534,7 +534,7 @@ class QueueAdmin:
         listed, hidden_count, offline_count = await self._list(
             pb.ListQueuesRequest(group=group, topics=topics), allow_partial=allow_partial
         )
-        # Brokers before 0.3.0 list the queues of all groups.
+        # Brokers up to 0.2.0 list the queues of all groups.
         found = [queue for queue in listed if queue.group == group and (not topics or queue.topic in topics)]
         if not found and offline_count:  # only a complete list shows that there is none
             return await self._of(group, topics)

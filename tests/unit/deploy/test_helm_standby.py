@@ -53,7 +53,7 @@ def test_reused_values_without_a_standby_section_render():
     [
         ({"source": ""}, {}, "Set standby.source"),
         ({"source": "user:secret@east:7070"}, {}, "source"),
-        ({}, {"image": {"tag": "0.11.0"}}, "0.12.0 or newer"),
+        ({}, {"image": {"tag": "0.11.0"}}, "0.13.0 or newer"),
         ({}, USERS, "Set standby.passwordSecret"),
         ({"passwordSecret": "follower"}, {}, "requires a first user"),
         ({}, {"apply": {"prune": True}}, "apply.prune would delete"),

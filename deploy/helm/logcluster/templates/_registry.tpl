@@ -19,7 +19,7 @@
 {{- $registry := $values.schemaRegistry -}}
 {{- $version := regexFind "^[0-9]+\\.[0-9]+\\.[0-9]+" $values.image.tag -}}
 {{- if and (not $values.image.digest) (regexMatch "^0\\.[0-7]\\." $version) -}}
-{{- fail (printf "The image %s has no schema registry. Use 0.8.0 or newer, or set schemaRegistry.enabled=false." $values.image.tag) -}}
+{{- fail (printf "The image %s has no schema registry. Use 0.13.0 or newer, or set schemaRegistry.enabled=false." $values.image.tag) -}}
 {{- end -}}
 {{- if $values.admin.passwordSecret -}}
 {{- if not $registry.passwordSecret -}}

@@ -71,7 +71,7 @@ spec:
         - name: init
           image: logcluster
           imagePullPolicy: IfNotPresent
-          # Images before 0.6.0 lack the command and exit with 2. Their nodes use the environment alone.
+          # Images up to 0.2.0 lack the command and exit with 2. Their nodes use the environment alone.
           command: ["sh", "-c", "logcluster kubernetes init || [ $? = 2 ]"]
           env:
             - name: POD_NAME
