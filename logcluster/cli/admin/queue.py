@@ -362,10 +362,13 @@ async def reset(
 async def _refuse_unless_empty(settings: Settings, name: QueueName) -> None:
     """A script that has deleted a group's queue must not delete a namesake's messages when it runs again."""
     async with client_within(settings) as client:
+        # In this order, a delayed message that becomes due meanwhile is seen at least once.
+        delayed = await client.admin.schedules.count(name.group)
         ends = await client.admin.list_offsets(name.group)
         facts = await client.admin.queues.describe(name)
     # The depth leaves out the messages behind an open transaction.
-    if facts.state != "idle" or any(one.end_offset < ends[one.partition] for one in facts.partitions):
+    has_uncommitted = any(one.end_offset < ends[one.partition] for one in facts.partitions)
+    if facts.state != "idle" or has_uncommitted or any(delayed.values()):
         raise InvalidRequest(
             f"{name.kind} {name} is not empty, so it is deleted without a prompt only by the name of its group",
             hint=f"run `logcluster queue delete {name.group} --yes`",

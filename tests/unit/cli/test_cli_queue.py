@@ -283,14 +283,18 @@ def test_queues_are_forgotten(admin: FakeAdmin) -> None:
     assert admin.queues.calls == [("delete", "workers", "jobs"), ("delete", "workers")]
 
 
-@pytest.mark.parametrize(("depth", "log_end", "is_deleted"), [(0, 5, True), (1, 5, False), (0, 9, False)])
-def test_a_script_deletes_a_queue_with_messages_only_by_its_group(admin, depth, log_end, is_deleted):
+@pytest.mark.parametrize(
+    ("depth", "log_end", "delayed", "is_deleted"),
+    [(0, 5, 0, True), (1, 5, 0, False), (0, 9, 0, False), (0, 5, 1, False)],
+)
+def test_a_script_deletes_a_queue_with_messages_only_by_its_group(admin, depth, log_end, delayed, is_deleted):
     name = QueueName(name="mail", group="amqp.mail", protocol="amqp")
     counts = dict.fromkeys(("partition", "in_flight_count", "delayed_count", "archiving_count"), 0)
     state = replace(FACTS.partitions[0], depth=depth, end_offset=5, blocked_offset=None, stall=None, **counts)
     admin.queues.find = AsyncMock(return_value=[name])
     admin.queues.describe = AsyncMock(return_value=replace(FACTS, partitions=(state,), failures={}))
     admin.list_offsets = AsyncMock(return_value=[log_end])
+    admin.schedules = AsyncMock(**{"count.return_value": {0: delayed}})
     with patch("logcluster.cli.admin.queue_names._is_group", AsyncMock(return_value=False)):
         assert ("is not empty" in run("delete", "mail", "--yes").output) != is_deleted
     assert admin.queues.calls == [("delete", "amqp.mail")] * is_deleted
