@@ -261,7 +261,8 @@ class DeadLetters:
         """Discard undecided dead letters.
 
         Settled dead letters at the start of each partition are also deleted from the log, as far as the groups that
-        read the dead-letter topic have processed them. Other records are never deleted.
+        read the dead-letter topic, and that the caller may describe, have processed them. A later purge deletes the
+        rest. Other records are never deleted.
 
         Args:
             group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.

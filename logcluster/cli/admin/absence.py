@@ -98,10 +98,9 @@ async def note_unknown_source(client: Client, group: str, topic: str | None) -> 
     """Note a group or dead-letter topic that was not found, so that a typo does not look like "no dead letters"."""
     from logcluster.client.redrive.locations import locate, named_queue
 
+    await note_standby(client)
     async with _best_effort():
-        if await _is_standby(client):
-            note(f"note: {_ON_A_STANDBY}")
-        elif topic is not None and topic not in await client.admin.list_topics():
+        if topic is not None and topic not in await client.admin.list_topics():
             note(f"note: topic {topic!r} was not found; check the name with `logcluster dlq ls`")
         elif await named_queue(client.admin, group):
             try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any
@@ -169,10 +169,11 @@ async def redrive(
         send = partial(
             client.dead_letters.redrive, group, where=chosen, topic=topic, only_group=only_group, to=to, rate=rate
         )
-        preview = None
+        preview = select = None
         if dry_run or not only_group:
             with _reporting_progress(f"counting dead letters of {name}", "counted") as on_progress:
-                receipt = preview = await send(dry_run=True, on_progress=on_progress)
+                preview, select = await _preview(partial(send, on_progress=on_progress))
+            receipt, topic = preview, preview.topic if preview.count else topic
             _name_other_groups(name, preview.other_groups)
             _warn_of_copies(preview)
         if not dry_run:
@@ -181,7 +182,7 @@ async def redrive(
             elif preview and preview.other_groups:
                 require_yes(settings, "Also send the records to these groups?", yes=yes)
             with _reporting_progress(f"redriving dead letters of {name}", "redrove") as on_progress:
-                receipt = await send(dry_run=False, on_progress=on_progress)
+                receipt = await send(topic=topic, select=select, dry_run=False, on_progress=on_progress)
         if not receipt.count and not receipt.left:
             await note_unknown_source(client, group, topic)
         elif not receipt.count:
@@ -222,13 +223,18 @@ async def purge(
     """Discard dead letters permanently.
 
     On a terminal, asks for confirmation. If the command is interrupted, run it again to continue.
+
+    The records leave the log of a dead-letter topic only as far as the groups that read it, and that you may describe,
+    have processed them. A later purge deletes the rest.
     """
+    if "error=" in (where or ()):
+        raise typer.BadParameter("`--where error=` matches every dead letter; omit it to purge them all")
     async with open_client(settings) as client:
         chosen = await _filters(client, where)
         name, topic = await resolve(client, queue, has_letters=True), await resolve_topic(client, topic)
         group, select = name.group, None
         if not (yes or dry_run or settings.is_json) and sys.stdin.isatty():
-            counted, select = await _count_for_prompt(client, group, chosen, topic)
+            counted, select = await _preview(partial(client.dead_letters.purge, group, where=chosen, topic=topic))
             topic = counted.topic if counted.count else topic
             kept_in = (await titles(client, [counted.topic]))[counted.topic]
             if counted.count and not confirm(
@@ -245,10 +251,10 @@ async def purge(
     _report(settings, receipt, shown, "would purge" if dry_run else "purged", "from")
 
 
-async def _count_for_prompt(
-    client: Client, group: str, where: Mapping[str, str], topic: str | None
+async def _preview(
+    settle: Callable[..., Awaitable[DeadLetterReceipt]],
 ) -> tuple[DeadLetterReceipt, DeadLetterSelection]:
-    """Count what a purge would discard. The selection leaves out the dead letters that arrive later."""
+    """Count what a redrive or purge would settle. The selection leaves out the dead letters that arrive later."""
     from logcluster.client.redrive.values import DeadLetterSelection
 
     spans: dict[int, range] = {}
@@ -257,8 +263,7 @@ async def _count_for_prompt(
         spans[letter.record.partition] = range(letter.record.offset + 1)
         return True
 
-    select = DeadLetterSelection(matches=note_offset)
-    counted = await client.dead_letters.purge(group, where=where, topic=topic, dry_run=True, select=select)
+    counted = await settle(dry_run=True, select=DeadLetterSelection(matches=note_offset))
     return counted, DeadLetterSelection(offsets=spans)
 
 

@@ -79,16 +79,16 @@ class Destinations:
         count_max, size_max = (int(config.get(name, -1)) for name in ("queue.length.max", "queue.bytes.max"))
         if (count_max < 0 and size_max < 0) or only_group not in (None, config["queue.group"]):
             return _Room()
-        ready = 0
+        depth = 0
         with suppress(QueueNotFound):
             facts = await self._admin.queues.describe(config["queue.group"])
             if facts.failures:
                 return _Room(record_count=0)
             # The limits apply to each partition, and all copies may go to one. Held records may become ready again.
-            ready = max((one.depth for one in facts.partitions if one.topic == topic), default=0)
-        # Brokers do not report the size of the ready records, so each counts as the largest possible.
+            depth = max((one.depth for one in facts.partitions if one.topic == topic), default=0)
+        # Brokers do not report the size of the unfinished records, so each counts as the largest possible.
         is_dropping = size_max >= 0 and config["queue.overflow"] == "drop-head"
         return _Room(
-            record_count=count_max - ready if count_max >= 0 else inf,
-            size_bytes=size_max - ready * int(config["max.message.bytes"]) if is_dropping else inf,
+            record_count=count_max - depth if count_max >= 0 else inf,
+            size_bytes=size_max - depth * int(config["max.message.bytes"]) if is_dropping else inf,
         )

@@ -13,8 +13,9 @@ from support.protocol_records import HOSTILE, amqp_record
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.admin import dlq
+from logcluster.cli.admin.absence import note_unknown_source
 from logcluster.cli.app import app
-from logcluster.client.dead_letters import DeadLetter, DeadLetterListing, DeadLetterReceipt
+from logcluster.client.dead_letters import DeadLetter, DeadLetterListing, DeadLetterReceipt, DeadLetterSelection
 from logcluster.client.records import ConsumerRecord
 from logcluster.client.redrive.targets import DENIED
 from logcluster.model.errors import ProducerFenced
@@ -49,7 +50,7 @@ class FakeLetters:
         for offset in range(3):
             yield letter(offset, None if offset else b"alice")
 
-    async def redrive(self, group: str, *, on_progress: Any, **options: Any) -> DeadLetterReceipt:
+    async def redrive(self, group: str, *, on_progress: Any, select: Any = None, **options: Any) -> DeadLetterReceipt:
         return self._settle("redrive", group, on_progress, options)
 
     async def purge(self, group: str, *, on_progress: Any, **options: Any) -> DeadLetterReceipt:
@@ -95,18 +96,35 @@ def run(*words: str) -> Result:
     return CliRunner().invoke(app, ["dlq", *words])
 
 
-def test_a_purge_leaves_the_dead_letters_that_arrive_during_its_prompt(letters, monkeypatch):
+@pytest.mark.parametrize(("verb", "prompt"), [("purge", "confirm"), ("redrive", "require_yes")])
+def test_dead_letters_that_arrive_during_a_prompt_are_left(letters, monkeypatch, verb, prompt):
     held = [letter(0, None), letter(1, None)]
 
-    async def purge(group, *, select, dry_run, **_):
+    async def settle(group, *, select=None, dry_run, **_):
+        select = select or DeadLetterSelection()
         chosen = [one for one in held if select.offsets is None or one.record.offset in select.offsets[0]]
         count = sum(map(select.matches or bool, chosen))
-        return DeadLetterReceipt(group=group, topic="dlq.workers", count=count, is_dry_run=dry_run)
+        return DeadLetterReceipt(
+            group=group, topic="dlq.workers", count=count, is_dry_run=dry_run, compacted_topics=("jobs",)
+        )
 
-    letters.purge = purge
+    setattr(letters, verb, settle)
     monkeypatch.setattr("typer.testing._NamedTextIOWrapper.isatty", lambda _: True)
-    monkeypatch.setattr(dlq, "confirm", lambda *_, **__: not held.append(letter(2, None)))
-    assert "purged 2 dead letters" in run("purge", "workers").output and len(held) == 3
+    monkeypatch.setattr(dlq, prompt, lambda *_, **__: not held.append(letter(2, None)))
+    assert " 2 dead letters of workers" in run(verb, "workers").output and len(held) == 3
+
+
+def test_a_purge_refuses_a_filter_that_an_unset_variable_has_emptied(letters):
+    assert run("purge", "workers", "--where", "error=", "--yes").exit_code == 2
+    assert letters.calls == []
+
+
+async def test_a_standby_topic_does_not_hide_the_hint_for_a_mistyped_group(capsys):
+    admin = AsyncMock(**{"queues.list.return_value": [], "groups.list.return_value": []})
+    admin.list_topics.return_value = {"old": SimpleNamespace(is_read_only=True)}
+    await note_unknown_source(SimpleNamespace(admin=admin), "wokrers", None)
+    notes = " ".join(capsys.readouterr().err.split())
+    assert "is a standby" in notes and "no queue or consumer group 'wokrers'" in notes
 
 
 def test_groups_are_listed(letters: FakeLetters) -> None:
@@ -151,8 +169,11 @@ def test_the_properties_of_other_protocols_are_decoded(letters: FakeLetters) -> 
 
 def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:
     result = run("redrive", "workers", "--where", "error=Timeout", "--rate", "2.5")
-    options = {"where": {"error": "Timeout"}, "topic": None, "only_group": False, "to": None, "rate": 2.5}
-    assert letters.calls == [("redrive", "workers", {**options, "dry_run": dry_run}) for dry_run in (True, False)]
+    options = {"where": {"error": "Timeout"}, "only_group": False, "to": None, "rate": 2.5}
+    assert letters.calls == [
+        ("redrive", "workers", {**options, "topic": None, "dry_run": True}),
+        ("redrive", "workers", {**options, "topic": "dlq.workers", "dry_run": False}),
+    ]
     assert "redrove 5 dead letters of workers: 4 to jobs, 1 to mails" in result.output
     assert "2 dead letters skipped: old-0 does not exist" in result.output
     assert json.loads(run("redrive", "workers", "--dry-run", "-o", "json").stdout) == {
