@@ -29,7 +29,7 @@ pytestmark = [
 
 ROOT = Path(__file__).resolve().parents[2]
 NEEDS_FAULTS_OR_TIME = re.compile(
-    r"errors|refused|incidents|code!=|lag_unknown|> 0|== 1|deriv|_tls_|long_work|controller_moves_total"
+    r"errors|refused|incidents|impaired|code!=|lag_unknown|> 0|== 1|deriv|_tls_|long_work|controller_moves_total"
 )
 NOT_USED_HERE = re.compile(r"group|Fetch|_standby_|_sqs_")
 
