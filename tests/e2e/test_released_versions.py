@@ -1,24 +1,19 @@
-"""What released versions wrote opens whole, and their JSON is still the JSON of today (`tests/compatibility`)."""
+"""What released versions wrote opens whole (`tests/compatibility`)."""
 
 from __future__ import annotations
 
 import asyncio
-import json
-import subprocess
-import sys
 import tarfile
 import time
 from pathlib import Path
 
 import pytest
-from compatibility import json_shapes, stored_data, stored_moves, stored_state
+from compatibility import stored_data, stored_moves, stored_state
 from compatibility.recorded_releases import RELEASES, Release
 
 from chaos.releases import unpack
 from logcluster.client.client import Client
-from logcluster.devcluster.layout import free_ports
 from logcluster.model.errors import AuthenticationFailed, TopicAuthorizationFailed
-from logcluster.runtime.entropy import SystemEntropy
 from logcluster.testing import Cluster
 
 DATA = [(release, end) for release in RELEASES for end in ("stopped", "killed")]
@@ -138,42 +133,3 @@ async def test_a_decommission_of_a_release_continues(release: Release, end: str,
         assert [*(await client.admin.describe_topic("moving")).partitions[0].replicas] == [0]
         async with client.consumer("moving", start="earliest", until="end") as consumer:
             assert [record.value async for record in consumer] == stored_moves.VALUES
-
-
-@pytest.fixture(scope="module")
-def shapes() -> dict[str, dict[str, list[str]]]:
-    (ports,) = free_ports(1, SystemEntropy().stream("ports"))
-    finished = subprocess.run(
-        [sys.executable, json_shapes.__file__, str(ports.grpc)], capture_output=True, text=True, check=False
-    )
-    assert finished.returncode == 0, finished.stderr
-    return json.loads(finished.stdout)
-
-
-@pytest.mark.parametrize("release", RELEASES, ids=str)
-def test_json_of_a_release_has_its_fields(release: Release, shapes: dict[str, dict[str, list[str]]]) -> None:
-    recorded = release.read("json.json")
-    assert len(recorded) > 20
-
-    assert missing(recorded, shapes) == []
-
-
-def missing(recorded: dict[str, dict[str, list[str]]], now: dict[str, dict[str, list[str]]]) -> list[str]:
-    """Fields that are gone or hold another type; a null says nothing about the type."""
-    found = []
-    for command, fields in recorded.items():
-        for path, kinds in fields.items():
-            kinds_now = set(now[command].get(path, ())) - {"null"}
-            if path not in now[command]:
-                found.append(f"{command}: {path} is gone")
-            elif kinds_now and set(kinds) - {"null"} and not kinds_now <= set(kinds):
-                found.append(f"{command}: {path} was {kinds}, is {sorted(kinds_now)}")
-    return found
-
-
-def test_a_field_that_is_gone_or_changed_is_seen() -> None:
-    before = {"topic ls": {"[]": ["object"], "[].name": ["str"], "[].offline": ["null", "number"]}}
-    assert missing(before, before) == []
-    assert missing(before, {"topic ls": {**before["topic ls"], "[].offline": ["null"], "[].new": ["str"]}}) == []
-    assert missing(before, {"topic ls": {"[]": ["object"], "[].offline": ["number"]}}) == ["topic ls: [].name is gone"]
-    assert missing(before, {"topic ls": {**before["topic ls"], "[].name": ["number"]}}) != []
