@@ -15,13 +15,13 @@ from logcluster.storage.checkpoints import QUARANTINE_FILE, TEMPORARY_SUFFIX, Pa
 from logcluster.storage.disk_space import is_disk_full
 from logcluster.storage.filesystem import Filesystem, join
 from logcluster.storage.segment import DELETED_SUFFIX
+from logcluster.storage.set_aside import remove_deleted
 
 BALLAST_FILE: Final = "ballast"
 BALLAST_BYTES_MAX: Final = 16 * MIB
 """Two stores write what their logs hold into tables when they are opened: 4 MiB each, rarely 8."""
 PLENTY_BYTES: Final = 4 * BALLAST_BYTES_MAX
 """With so much free, the deleted files of each log can wait until the log is opened."""
-DELETED_MARK: Final = ".deleted-"
 _CHUNK_BYTES: Final = MIB
 
 
@@ -32,15 +32,12 @@ def make_room(filesystem: Filesystem, directory: str) -> None:
         OSError: the disk failed.
     """
     names = filesystem.list(directory)
-    if any(DELETED_MARK in name for name in names):
-        filesystem.sync_dir(directory)  # or a power cut might bring a part of it back under its old name
+    if remove_deleted(filesystem, directory, names):
+        probe("storage.start.deleted_removed")
     is_short = filesystem.free_bytes(directory) < PLENTY_BYTES
     for name in names:
         path = join(directory, name)
-        if DELETED_MARK in name:
-            probe("storage.start.deleted_removed")
-            filesystem.remove_tree(path)
-        elif is_short and PartitionMetadata.from_directory_name(name) is not None:
+        if is_short and PartitionMetadata.from_directory_name(name) is not None:
             files = filesystem.list(path)
             if QUARANTINE_FILE not in files:
                 for file_name in files:

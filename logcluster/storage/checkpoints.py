@@ -11,6 +11,7 @@ This module defines that format and the contents of a log directory's files: `Lo
 from __future__ import annotations
 
 import json
+import re
 import zlib
 from collections.abc import Mapping
 from contextlib import closing
@@ -36,6 +37,7 @@ ABBREVIATION_MARK: Final = "~"
 """No topic name has this character; see `long_names`."""
 _FILE_NAME_LENGTH_MAX: Final = 255
 _ABBREVIATED_END_LENGTH: Final = 100
+_DIRECTORY_NAME: Final = re.compile(r"([a-zA-Z0-9._~-]+)-(0|[1-9][0-9]*)\.([0-9a-f]{32})")
 
 _MAGIC: Final = b"logcluster 1 "
 _HEADER_SIZE_BYTES: Final = len(_MAGIC) + 8 + 1
@@ -196,15 +198,11 @@ class PartitionMetadata:
     @classmethod
     def from_directory_name(cls, name: str) -> PartitionMetadata | None:
         """Read a directory's name; None when it is no partition's."""
-        stem, dot, id_text = name.rpartition(".")
-        topic, dash, index = stem.rpartition("-")
-        if not (dot and dash and topic and index.isascii() and index.isdigit() and len(id_text) == 32):
+        match = _DIRECTORY_NAME.fullmatch(name)
+        if match is None:
             return None
-        try:
-            topic_id = bytes.fromhex(id_text)
-        except ValueError:
-            return None
-        return cls(TopicPartition(topic, int(index)), TopicId(topic_id))
+        topic, index, topic_id = match.groups()
+        return cls(TopicPartition(topic, int(index)), TopicId(bytes.fromhex(topic_id)))
 
 
 class PartitionCheckpoint(NamedTuple):

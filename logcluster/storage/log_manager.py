@@ -13,15 +13,16 @@
     <...>.quarantined-<n>/                         a damaged log, kept for operators; never read again
     <...>.deleted-<n>/                             a deleted log that is about to be removed
 
-Only `delete` deletes data, and it must be called only for committed deletions. Logs that are not in the metadata are
-reported as strays and kept. A damaged log is quarantined and serves nothing. A new log can replace it after
-`replace_quarantined`, which must be called only after the replica has left the ISR. A failed write or sync stops the
-whole directory.
+Only `delete` deletes a log, and it must be called only for a committed deletion or move. Logs that are not in the
+metadata are reported as strays and kept. A damaged log is quarantined and serves nothing. A new log can replace it
+after `replace_quarantined`, which must be called only after the replica has left the ISR. A failed write or sync stops
+the whole directory.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 
 from logcluster.model.errors import CorruptLog, DiskFull, LogClusterError, StorageFailure
@@ -30,7 +31,7 @@ from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
-from logcluster.storage.ballast import DELETED_MARK, keep_ballast, make_room
+from logcluster.storage.ballast import keep_ballast, make_room
 from logcluster.storage.checkpoint_write import CheckpointWrite
 from logcluster.storage.checkpoints import (
     CLEAN_SHUTDOWN_FILE,
@@ -38,7 +39,6 @@ from logcluster.storage.checkpoints import (
     LogDirectoryIdentity,
     PartitionCheckpoint,
     PartitionMetadata,
-    fitted_name,
     mark_torn,
     read_checked,
     write_checked,
@@ -56,12 +56,12 @@ from logcluster.storage.log_health import storage_failure
 from logcluster.storage.long_names import read_identity
 from logcluster.storage.recheck import Recheck
 from logcluster.storage.recovery import RecoveryContext
+from logcluster.storage.set_aside import DELETED_MARK, QUARANTINED_MARK, remove_deleted, unused_name
 from logcluster.storage.tail_cache import TailCache
 
 PROGRESS_TOLD_EVERY = 1_000
 """Logs that are opened between two words on how far it is."""
 
-_QUARANTINED_MARK = ".quarantined-"
 _log = get_logger("node")
 
 ConfigFor = Callable[[TopicPartition], LogConfig]
@@ -356,7 +356,7 @@ class LogManager:
         if topic_id_partition not in self.quarantined:
             return False
         probe("storage.quarantine.replaced")
-        return self._set_aside(topic_id_partition, _QUARANTINED_MARK)
+        return self._set_aside(topic_id_partition, QUARANTINED_MARK)
 
     def prepare_recheck(self, topic_id_partition: TopicIdPartition) -> Recheck | None:
         """What finds out, on a thread, whether a quarantined log is sound after all; `readmit` takes what it returns.
@@ -425,9 +425,7 @@ class LogManager:
         name = log.directory_name if log is not None else self._find_directory(key)
         if name is None or not self._filesystem.exists(join(self.directory, name)):
             return True
-        number = 0
-        while self._filesystem.exists(target := join(self.directory, fitted_name(f"{name}{mark}{number}"))):
-            number += 1
+        target = join(self.directory, unused_name(self._filesystem, self.directory, name, mark))
         is_deleted = mark == DELETED_MARK  # the checkpoint may then still describe it: see `is_checkpointed`
         try:
             if not is_deleted:
@@ -470,16 +468,15 @@ class LogManager:
             StorageFailure: the disk failed; the directory has stopped.
         """
         try:
-            # The new name of a deleted log first, or a power cut might bring a part of it back under the old one.
-            self._filesystem.sync_dir(self.directory)
+            names = []
             for path in paths:
                 failpoint("storage.log_manager.trash.before_remove")
                 if self._filesystem.is_dir(path):
-                    self._filesystem.remove_tree(path)
-                elif self._filesystem.exists(path):
-                    self._filesystem.remove(path)
-        except FileNotFoundError:
-            return  # its directory was deleted meanwhile
+                    names.append(path.rpartition("/")[2])
+                else:
+                    with suppress(FileNotFoundError):  # a segment whose whole log was deleted meanwhile
+                        self._filesystem.remove(path)
+            remove_deleted(self._filesystem, self.directory, names)
         except OSError as error:
             raise self.fail(storage_failure(error, self.directory)) from error
 

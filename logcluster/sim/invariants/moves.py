@@ -15,8 +15,8 @@ from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.sim.invariants.context import Context
 from logcluster.sim.invariants.history import Copy
 from logcluster.sim.invariants.view import PartitionKey, stored_names, watch_deletions
-from logcluster.storage.ballast import DELETED_MARK
 from logcluster.storage.checkpoints import PartitionMetadata
+from logcluster.storage.set_aside import DELETED_MARK, marked_log
 
 
 class Moves:
@@ -79,10 +79,11 @@ class Moves:
         found = []
         for watch in self._context.watches.values():
             for name in stored_names(watch.machine.disk, watch.node.logs.directory, durable=False):
-                metadata = PartitionMetadata.from_directory_name(name.partition(DELETED_MARK)[0])
+                deleted = marked_log(name, DELETED_MARK)
+                metadata = deleted or PartitionMetadata.from_directory_name(name)
                 if metadata is None:
                     continue
                 partition = self._context.image.partition(metadata.topic_id, metadata.topic_partition.partition)
-                if partition is not None and (watch.node_id not in partition.replicas or DELETED_MARK in name):
+                if partition is not None and (watch.node_id not in partition.replicas or deleted is not None):
                     found.append(f"{watch.name} still has {name}; the replicas are {list(partition.replicas)}")
         return found

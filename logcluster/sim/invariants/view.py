@@ -19,9 +19,9 @@ from logcluster.model.ids import TopicIdPartition
 from logcluster.node import Node
 from logcluster.sim.clock import SimulatedClock
 from logcluster.sim.disk import SimulatedDisk, _DirectoryNode, _FileNode
-from logcluster.storage.ballast import DELETED_MARK
 from logcluster.storage.kv_store import KeyValueStore, MemoryKeyValueStore
 from logcluster.storage.raft_store import RaftStore
+from logcluster.storage.set_aside import DELETED_MARK, marked_log
 
 PartitionKey = TopicIdPartition
 DAMAGING: tuple[str, ...] = ("flip_bit", "cut_file", "overwrite")
@@ -168,7 +168,7 @@ def watch_deletions(disk: SimulatedDisk, on_deletion: Callable[[str], None]) -> 
 
     def rename(old: str, new: str) -> None:
         original(old, new)
-        if new.startswith(old + DELETED_MARK):
+        if marked_log(new.rpartition("/")[2], DELETED_MARK) is not None:
             on_deletion(old)
 
     setattr(disk, "rename", rename)  # noqa: B010 - a listener, put in from outside

@@ -12,10 +12,10 @@ from logcluster.storage.filesystem import join
 from logcluster.storage.inspection.files import Files, read_small_file
 from logcluster.storage.inspection.log_check import Finding, FindingKind
 from logcluster.storage.long_names import is_abbreviated, with_topic_name
+from logcluster.storage.set_aside import QUARANTINED_MARK, marked_log
 
 QUORUM_DIRECTORY: Final = "quorum"
 _PROCESS_DIRECTORY: Final = re.compile(r"broker-\d+")
-_QUARANTINED_COPY: Final = re.compile(r".*\.[0-9a-f]{32}\.quarantined-\d+")
 
 
 def is_data_directory(files: Files, path: str) -> bool:
@@ -46,5 +46,5 @@ def check_node_files(files: Files, directory: str) -> Iterator[Finding]:
         except CorruptLog:
             yield Finding(kind, join(directory, name), "the checksum is invalid")
     for name in files.list(directory):
-        if _QUARANTINED_COPY.fullmatch(name):
+        if marked_log(name, QUARANTINED_MARK) is not None:
             yield Finding(FindingKind.QUARANTINED_COPY, join(directory, name), "a damaged log that was replaced")

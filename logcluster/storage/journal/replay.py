@@ -14,10 +14,10 @@ from typing import Protocol
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
-from logcluster.storage.ballast import DELETED_MARK
 from logcluster.storage.filesystem import File, Filesystem, join
 from logcluster.storage.journal.layout import JOURNAL_DIRECTORY, MARKER_FILE, read_entries, read_fences, salt_of
 from logcluster.storage.segment import Segment
+from logcluster.storage.set_aside import DELETED_MARK, remove_deleted, unused_name
 
 Write = tuple[int, bytes]
 """A position in a segment, and the bytes that belong there."""
@@ -117,6 +117,6 @@ def discard_journal(filesystem: Filesystem, log_directory: str) -> None:
     if filesystem.exists(directory):
         failpoint("storage.journal.before_discard")
         # Atomically, because an entry must not outlive its fence.
-        filesystem.rename(directory, trash := f"{directory}{DELETED_MARK}0")
-        filesystem.sync_dir(log_directory)
-        filesystem.remove_tree(trash)
+        name = unused_name(filesystem, log_directory, JOURNAL_DIRECTORY, DELETED_MARK)
+        filesystem.rename(directory, join(log_directory, name))
+        remove_deleted(filesystem, log_directory, [name])
