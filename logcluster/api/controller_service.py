@@ -26,7 +26,7 @@ from logcluster.core.controller.requests import (
     RegisterBrokerResult,
     TopicResult,
 )
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST
 from logcluster.model.errors import InvalidRequest, InvalidTopic, LogClusterError, TopicAlreadyExists
 from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import is_internal
@@ -66,7 +66,7 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
                 previous_broker_epoch=(
                     request.previous_broker_epoch if request.HasField("previous_broker_epoch") else None
                 ),
-                feature_level_max=request.feature_level_max or FEATURE_LEVEL_MIN,
+                feature_level_max=request.feature_level_max or FEATURE_LEVEL_FIRST,
                 demands_proof_of_nodes=request.demands_proof_of_nodes,
             )
         )
@@ -190,7 +190,7 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
         torn_logs={(TopicId(item.topic_id), item.partition): item.end_offset for item in request.torn_logs},
         has_unverified_logs=request.has_unverified_logs if request.HasField("has_unverified_logs") else None,
         replica_reports=reports_from_pb(request.replica_reports),
-        feature_level_max=request.feature_level_max or FEATURE_LEVEL_MIN,
+        feature_level_max=request.feature_level_max or FEATURE_LEVEL_FIRST,
         disk_full=request.disk_full,
         storage_use={item.topic_prefix: item.size_bytes for item in request.storage_use},
         waiting_use={item.topic_prefix: item.size_bytes for item in request.waiting_use},

@@ -23,7 +23,6 @@ from logcluster.node.messaging import Messaging
 from logcluster.node.moves import Moves
 from logcluster.node.mqtt_admin import MqttOperations
 from logcluster.node.mqtt_sessions import MqttSessions
-from logcluster.node.new_cluster import NewCluster
 from logcluster.node.queues import Queues
 from logcluster.node.relay import RelayComponent
 from logcluster.node.routing import Routing
@@ -83,7 +82,6 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     Moves,
     Balance,
     resealing,
-    on_brokers(NewCluster),
     on_brokers(KnownVoters),
     on_brokers(CoordinatorStore),
     on_brokers(Groups),

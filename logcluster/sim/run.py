@@ -23,7 +23,6 @@ from logcluster.check.history import Event, Recorder
 from logcluster.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
 from logcluster.check.registry import CheckOptions
 from logcluster.check.sqs_book import ANOMALIES as SQS_ANOMALIES
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model import probes
 from logcluster.runtime.clock import perf_counter_ns
 from logcluster.sim import ablations
@@ -361,8 +360,6 @@ def _has_gateway(options: RunOptions) -> bool:
 
 def _draw_world(options: RunOptions) -> WorldOptions:
     world_options = draw_world_options(random.Random(f"{options.seed}/settings"), brokers=options.brokers)
-    if any(_needs(options, part) for part in PARTS):
-        world_options = replace(world_options, feature_level_max=FEATURE_LEVEL_MAX)
     if _needs(options, "racks"):
         world_options = replace(world_options, racks=random.Random(f"{options.seed}/racks").choice((2, 3)))
     if _needs(options, "routing"):
@@ -589,5 +586,4 @@ def _note_unexpected(parts: _Parts) -> Any:
 def _derived(world: WorldOptions, *more: str) -> tuple[str, ...]:
     lines = [f"{key} = {value}" for key, value in sorted(world.settings.items())]
     lines.append(f"link delay {world.link_delay_ms} ms, disk latency {world.disk_latency_ms} ms")
-    lines.append(f"nodes support feature levels up to {world.feature_level_max} until they restart")
     return (*lines, *more)

@@ -10,7 +10,6 @@ import random
 from typing import Any, Final
 
 from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 from logcluster.sim.faults.swarm import SHARED_MACHINES_FROM
 from logcluster.sim.world import WorldOptions
 
@@ -51,8 +50,6 @@ def draw_world_options(rng: random.Random, *, brokers: int) -> WorldOptions:
         "groups.cache_keys_max": rng.choice((0, 50_000)),
         "groups.rewrite_bytes_min": rng.choice((1_024, 16_384, 4 << 20)),
     }
-    # Every third cluster is upgraded by its crashes: nodes of two versions work side by side until all have restarted.
-    is_old = rng.choice((True, False, False))
     settings["broker.compaction_check_interval_ms"] = rng.choice((100, 1_000, 15_000))
     changes_per_entry_max = rng.choice((1, 3, CHANGES_PER_ENTRY_MAX))
     work_factor = rng.choice((0.0, 0.0, 1.0, 10.0))
@@ -65,8 +62,6 @@ def draw_world_options(rng: random.Random, *, brokers: int) -> WorldOptions:
         link_delay_ms=(0.05, slowest_link_ms),
         disk_latency_ms=(0.02, slowest_disk_ms),
         restart_delay_ms=restart_delay_ms,
-        feature_level_max=FEATURE_LEVEL_MIN if is_old else FEATURE_LEVEL_MAX,
-        restarts_upgrade=True,
         work_factor=work_factor,
         changes_per_entry_max=changes_per_entry_max,
     )

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 import msgspec
 
 from logcluster.config import NodeConfig
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node import Node
@@ -130,8 +129,6 @@ class SimulatedNode:
         if self.state != "down":
             return
         self.state = "starting"
-        if self.starts and self._world.options.restarts_upgrade:
-            self.feature_level_max = FEATURE_LEVEL_MAX
         self.starts += 1
         self.last_failure = None
         self.process = self._world.process(self.name, clock=self.clock)

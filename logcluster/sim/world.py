@@ -55,7 +55,6 @@ class WorldOptions:
         disk_latency_ms: bounds of the latency of a disk operation that leaves the event loop.
         restart_delay_ms: the delay before a node that exited on its own is restarted.
         feature_level_max: the highest feature level of the version that nodes run initially; see `SimulatedNode`.
-        restarts_upgrade: whether a restarted node runs the newest version.
         work_factor: how much slower record and partition work is than on a real machine. With 0 it takes no time.
         changes_per_entry_max: see `ControllerConfig`.
         serves_kafka: whether every node also has a Kafka listener.
@@ -77,7 +76,6 @@ class WorldOptions:
     disk_latency_ms: tuple[float, float] = (0.05, 1.5)
     restart_delay_ms: int = 500
     feature_level_max: int = FEATURE_LEVEL_MAX
-    restarts_upgrade: bool = False
     work_factor: float = 0.0
     changes_per_entry_max: int = CHANGES_PER_ENTRY_MAX
     serves_kafka: bool = False

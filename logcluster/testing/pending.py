@@ -27,8 +27,6 @@ def leadership_changes(nodes: Sequence[Node]) -> str | None:
     for node in nodes:
         if node.lifecycle.is_fenced or node.replicas.taken_image.offset < image.offset:
             return f"broker {node.config.node.id} does not have the newest metadata"
-        if image.feature_level < node.context.feature_level_max and node.config.cluster.auto_upgrade:
-            return "the feature level is being raised"
         for partition in node.replicas.partitions:
             leadership = partition.leadership
             if leadership is not None and partition.high_watermark < leadership.state.epoch_start_offset:

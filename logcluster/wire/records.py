@@ -13,12 +13,7 @@ from typing import Any, Final, cast
 
 from google.protobuf.message import DecodeError
 
-from logcluster.core.metadata.feature_levels import (
-    FEATURE_LEVEL_MAX,
-    FEATURE_LEVEL_MIN,
-    JOINT_CHANGES_LEVEL,
-    level_needed,
-)
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 from logcluster.core.metadata.image import EMPTY, MetadataDraft, MetadataImage
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
@@ -43,7 +38,6 @@ from logcluster.core.metadata.records import (
 )
 from logcluster.model.errors import CorruptLog, UnsupportedVersion
 from logcluster.model.ids import TopicId
-from logcluster.model.invariants import InvariantViolation
 from logcluster.model.steps import Steps
 from logcluster.wire.balance_records import balance_record_from_pb, balance_record_to_pb
 from logcluster.wire.external_addresses import external_from_pb, external_to_pb
@@ -65,11 +59,8 @@ def encode_batch(records: Iterable[MetadataRecord], *, feature_level: int = FEAT
 
     Args:
         feature_level: of the cluster once the records are applied.
-
-    Raises:
-        InvariantViolation: a record needs a higher level; nodes that may be there could not read it.
     """
-    batch = pb.MetadataBatch(version=feature_level, records=_written(records, feature_level))
+    batch = pb.MetadataBatch(version=feature_level, records=_written(records))
     return batch.SerializeToString()
 
 
@@ -77,27 +68,18 @@ def encode_batch_pieces(records: Iterable[MetadataRecord], *, feature_level: int
     """As `encode_batch`, in pieces that make the payload together."""
     yield pb.MetadataBatch(version=feature_level).SerializeToString()
     rest = iter(records)
-    while piece := _written(islice(rest, PIECE_RECORDS), feature_level):
+    while piece := _written(islice(rest, PIECE_RECORDS)):
         yield pb.MetadataBatch(records=piece).SerializeToString()
 
 
-def _written(records: Iterable[MetadataRecord], feature_level: int) -> list[pb.MetadataRecord]:
+def _written(records: Iterable[MetadataRecord]) -> list[pb.MetadataRecord]:
     messages: list[pb.MetadataRecord] = []
-    for shared, some in groupby(records, shared_by_changes if feature_level >= JOINT_CHANGES_LEVEL else _nothing):
-        if shared is not None:
+    for shared, some in groupby(records, shared_by_changes):
+        if shared is None:
+            messages.extend(map(record_to_pb, some))
+        else:
             messages.append(changes_to_pb(cast(list[PartitionChangeRecord], list(some))))
-            continue
-        for record in some:
-            if level_needed(record) > feature_level:
-                raise InvariantViolation(
-                    "a record must not be written below its feature level", record=record, feature_level=feature_level
-                )
-            messages.append(record_to_pb(record))
     return messages
-
-
-def _nothing(_record: MetadataRecord) -> None:
-    return None
 
 
 def _read(messages: Iterable[pb.MetadataRecord]) -> Iterator[MetadataRecord]:
@@ -146,7 +128,7 @@ def snapshot_to_pb(image: MetadataImage) -> pb.MetadataSnapshot:
     """Write a whole image; its offset and term travel beside it."""
     return pb.MetadataSnapshot(
         version=image.feature_level,
-        records=_written(image.to_records(), image.feature_level),
+        records=_written(image.to_records()),
         deleted_topic_ids=list(image.deleted_topic_ids),
     )
 
@@ -199,7 +181,7 @@ def encode_snapshot_pieces(image: MetadataImage) -> Iterator[bytes]:
     """As `encode_snapshot`, in pieces that make the payload together."""
     yield pb.MetadataSnapshot(version=image.feature_level).SerializeToString()
     rest = image_records(image)
-    while piece := _written(islice(rest, PIECE_RECORDS), image.feature_level):
+    while piece := _written(islice(rest, PIECE_RECORDS)):
         yield pb.MetadataSnapshot(records=piece).SerializeToString()
     yield pb.MetadataSnapshot(deleted_topic_ids=list(image.deleted_topic_ids)).SerializeToString()
 

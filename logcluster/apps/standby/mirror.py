@@ -20,7 +20,6 @@ from logcluster.apps.standby.topics import protect_own_topics
 from logcluster.client.client import Client
 from logcluster.client.context import Context
 from logcluster.core.coordinators.groups.records import OffsetRecord
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.records import (
     AclRecord,
     BlockedCertificateRecord,
@@ -215,7 +214,7 @@ def _listed(names: Sequence[str]) -> str:
 
 async def _parts(records: Collection[MetadataRecord]) -> AsyncIterator[bytes]:
     if records:
-        yield encode_pairs([(sections.METADATA_KEY, encode_batch(records, feature_level=FEATURE_LEVEL_MAX))])
+        yield encode_pairs([(sections.METADATA_KEY, encode_batch(records))])
 
 
 class OffsetMirror:

@@ -26,7 +26,7 @@ from typing import Final
 from logcluster.broker.controller.active_term import ActiveTerm, Pending
 from logcluster.broker.controller.committed import CommittedMetadata
 from logcluster.broker.controller.creation import PreparedEntry, prepare_entry
-from logcluster.broker.controller.events import Commit, log_commit, reason_of
+from logcluster.broker.controller.events import Commit, log_commit, log_level_change, reason_of
 from logcluster.broker.controller.ports import BrokerProber, MetadataQuorum
 from logcluster.broker.controller.sessions import SessionFeed
 from logcluster.broker.controller.snapshot_parts import WrittenSnapshot
@@ -49,7 +49,9 @@ from logcluster.core.controller.requests import (
 from logcluster.core.controller.rights_requests import CreateUser, ImportRights
 from logcluster.core.controller.upgrades import VoterLevels, Voters
 from logcluster.core.health.evidence import Evidence
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
+from logcluster.core.metadata.migration import first_records
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.raft.messages import Snapshot
 from logcluster.model.errors import Disconnected, LogClusterError, NotController, Overloaded
@@ -106,6 +108,7 @@ class ControllerDriver:
         self._prober = prober
         self._random = random
         self._active: ActiveTerm | None = None
+        self._is_migrating = False
         self._metadata = CommittedMetadata(feature_level_max=config.feature_level_max, shared=shared)
         self._voters = Voters(heartbeat_interval_ms=config.voter_heartbeat_interval_ms)
         self._scope = TaskScope("controller", on_fault=on_fault)
@@ -246,6 +249,11 @@ class ControllerDriver:
             self._activate(leadership.term)
 
     def _activate(self, term: int) -> None:
+        if self.committed.feature_level < FEATURE_LEVEL_MIN:
+            if not self._is_migrating:
+                self._is_migrating = True
+                self._scope.spawn(self._migrate(), name="migration")
+            return
         failpoint("controller.reign.before_begin")
         now_ms = self._clock.monotonic_ms()
         controller = Controller(
@@ -268,6 +276,24 @@ class ControllerDriver:
             self._scope.spawn(self._probe(self._active, broker), name=f"probe-{broker.broker_id}")
             if broker.impairment:  # the previous controller may have resigned before it saw the commit
                 log.warning("broker_impaired", broker_id=broker.broker_id, evidence=broker.impairment)
+
+    async def _migrate(self) -> None:
+        """Commit the entry that must precede all others, and become active. After a failure, the next tick retries."""
+        try:
+            if not self._may_reactivate():
+                return
+            before, config = self.committed, self._config
+            level = config.feature_level_max if config.auto_upgrade else FEATURE_LEVEL_MIN
+            records = first_records(before, new_cluster_level=level)
+            await self._quorum.propose_nowait(encode_batch(records, feature_level=records[0].feature_level))[1]
+            log_level_change(before, self.committed)
+        except LogClusterError as error:
+            log.info("own_request_refused", request="migration", error=str(error))
+            return
+        finally:
+            self._is_migrating = False
+        if self._active is None and self._may_reactivate():
+            self._activate(self._quorum.term)
 
     def _deactivate(self) -> None:
         active, self._active = self._active, None

@@ -47,8 +47,7 @@ def reason_of(request: Request) -> str:
 
 def log_commit(before: MetadataImage, after: MetadataImage, delta: MetadataDelta, commit: Commit) -> None:
     """Tell what an entry changed."""
-    if after.feature_level != before.feature_level:
-        log.info("feature_level_raised", feature_level=after.feature_level, previous_feature_level=before.feature_level)
+    log_level_change(before, after)
     for broker_id in delta.changed_broker_ids:
         _log_broker(before.brokers.get(broker_id), after.brokers.get(broker_id), commit.reason)
     for topic in delta.created_topics:
@@ -174,3 +173,9 @@ def _log_elections(after: MetadataImage, elections: Sequence[_Election], commit:
                 previous_leader_id=election.before.leader_id,
                 reason=reason,
             )
+
+
+def log_level_change(before: MetadataImage, after: MetadataImage) -> None:
+    """Log a rise of the feature level."""
+    if after.feature_level != before.feature_level:
+        log.info("feature_level_raised", feature_level=after.feature_level, previous_feature_level=before.feature_level)

@@ -1,7 +1,8 @@
 """The broker's copy of the metadata: applies committed entries, and publishes images and deltas in order.
 
 The loader tracks its own position, so a broken session resumes there, with whichever controller is active. It
-never moves backwards: older entries are skipped.
+never moves backwards: older entries are skipped. An image below `FEATURE_LEVEL_MIN` is history that an older release
+wrote. It is replayed but not published, so the broker opens no role or journal until the metadata is migrated.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Final, Protocol
 
 from logcluster.broker.metadata.replay import Replay
 from logcluster.broker.metadata.shared_images import SharedImages, Step
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
 from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
@@ -47,10 +48,11 @@ class MetadataLoader:
         """The newest image that this broker acts by. The controller goes by its position when it lets this broker lead,
         and another one go; so whoever takes an image step by step says here how far it is."""
         self.image = EMPTY
-        """The newest image. Only the loader assigns it."""
+        """The newest published image. Only the loader assigns it."""
+        self._replayed = EMPTY
         self.shared = shared
         self._replay = Replay(
-            newest=lambda: self.image, show=self._show, shared=shared, feature_level_max=feature_level_max
+            newest=lambda: self._replayed, show=self._show, shared=shared, feature_level_max=feature_level_max
         )
         self._has_shown = False
         self._incoming: SnapshotReader | None = None
@@ -61,7 +63,7 @@ class MetadataLoader:
     def subscribe(self, publisher: MetadataPublisher) -> None:
         """Add a follower; it is told the present state first, if there is any."""
         self._publishers.append(publisher)
-        if self.image.offset > 0:
+        if self.image.is_loaded:
             publisher.on_metadata(self.image, self.image.delta_since(EMPTY))
 
     def apply_entries(self, entries: Iterable[controller_pb2.MetadataEntry]) -> None:
@@ -80,7 +82,7 @@ class MetadataLoader:
         self._replay.forget()
         self._has_shown = False
         for entry in entries:
-            if entry.index > self.image.offset:
+            if entry.index > self._replayed.offset:
                 yield from self._replay.add(entry.index, entry.term, entry.payload)
         yield from self._replay.publish()
 
@@ -90,7 +92,7 @@ class MetadataLoader:
         Raises:
             CorruptLog, UnsupportedVersion, InvariantViolation: it cannot be read.
         """
-        if transfer.index <= self.image.offset:
+        if transfer.index <= self._replayed.offset:
             return
         if self.shared is not None and transfer.index <= self.shared.voters.offset:
             probe("broker.metadata.voter_had_snapshot")
@@ -117,6 +119,12 @@ class MetadataLoader:
         self._publish(step.image, step.delta)
 
     def _publish(self, image: MetadataImage, delta: MetadataDelta) -> None:
+        follows_published = self._replayed is self.image
+        self._replayed = image
+        if image.feature_level < FEATURE_LEVEL_MIN:
+            return
+        if not follows_published:
+            delta = image.delta_since(self.image)
         self.image = image
         for publisher in self._publishers:
             publisher.on_metadata(image, delta)

@@ -13,6 +13,7 @@ from logcluster.core.controller.balance_requests import BalanceRequest
 from logcluster.core.controller.move_requests import AlterReassignments, CompleteMoves, ReassignmentResult
 from logcluster.core.controller.rights_requests import RightsRequest, RightsResponse
 from logcluster.core.controller.user_shares import UNLIMITED, UserShare
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.records import MetadataRecord, RemoteLogRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
@@ -37,7 +38,7 @@ class RegisterBroker:
     rack: str = ""
     is_gateway: bool = False
     previous_broker_epoch: int | None = None
-    feature_level_max: int = 1
+    feature_level_max: int = FEATURE_LEVEL_MAX
     """The newest feature level that the broker's program knows."""
     is_continued: bool = False
     """A further step of the same request."""
@@ -81,7 +82,7 @@ class Heartbeat:
     """None if the broker is too old to send `replica_reports`."""
     replica_reports: Mapping[tuple[TopicId, int], ReplicaReport] = field(default_factory=dict)
     """Some of the logs that the broker has to report; see `log_reports`."""
-    feature_level_max: int = 1
+    feature_level_max: int = FEATURE_LEVEL_MAX
     disk_full: bool = False
     storage_use: Mapping[str, int] = field(default_factory=dict)
     """What the partitions take that the broker leads, by topic prefix; see `core.rights.storage`."""

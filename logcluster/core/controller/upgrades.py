@@ -9,7 +9,7 @@ registers, before it can do any harm.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from logcluster.core.controller.requests import (
@@ -21,11 +21,9 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
-from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord, MetadataRecord
-from logcluster.core.metadata.topic_config import safe_internal_settings, settings_of_internal_topics
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST
+from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import InconsistentClusterId, InvalidRequest, UnsupportedVersion
-from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
 
 VOTER_SILENCE_MS_MAX: Final = 1_500
@@ -57,7 +55,7 @@ class Voters:
 
     def level_of(self, node_id: int, *, now_ms: int) -> int | None:
         """The newest level that a voter knows; None when it has been silent."""
-        feature_level_max, heard_ms = self._heard.get(node_id, (FEATURE_LEVEL_MIN, None))
+        feature_level_max, heard_ms = self._heard.get(node_id, (FEATURE_LEVEL_FIRST, None))
         return None if heard_ms is None or now_ms - heard_ms > self._silence_ms_max else feature_level_max
 
 
@@ -85,7 +83,7 @@ class Upgrades:
         if request.feature_level_max >= feature_level:
             return
         probe("controller.register.refused_too_old")
-        error = InconsistentClusterId if request.feature_level_max == FEATURE_LEVEL_MIN else UnsupportedVersion
+        error = InconsistentClusterId if request.feature_level_max == FEATURE_LEVEL_FIRST else UnsupportedVersion
         raise error(
             f"node {request.broker_id} runs a version of logcluster that is too old for this cluster: it supports "
             f"feature level {request.feature_level_max}, but the cluster is at level {feature_level}",
@@ -119,30 +117,11 @@ class Upgrades:
         if reachable is None or request.validate_only:
             return Result(records=(), response=response)
         probe("controller.feature_level.raised")
-        settings = self._settings_of_internal_topics(reachable)
-        records: tuple[MetadataRecord, ...] = (FeatureLevelRecord(feature_level=reachable), *settings)
-        return Result(records=records, response=response)
-
-    def _settings_of_internal_topics(self, feature_level: int) -> Iterator[ConfigRecord]:
-        """What the cluster's own topics have lacked so far, because older nodes would not have understood it.
-
-        Unsafe values, which release 0.2.0 accepted, are replaced as well.
-        """
-        image = self._state.image
-        # Settings of earlier levels were written then, and an operator may have changed them since.
-        earlier = settings_of_internal_topics(image.feature_level)
-        wanted = settings_of_internal_topics(feature_level)
-        settings = {key: value for key, value in wanted.items() if earlier.get(key) != value}
-        for name in sorted(filter(is_internal, image.topic_ids)):
-            present = image.topics[image.topic_ids[name]].config
-            safe = safe_internal_settings(present) if earlier else {}
-            for key, value in (safe | settings).items():
-                if present.get(key) != value:
-                    yield ConfigRecord(topic=name, key=key, value=value)
+        return Result(records=(FeatureLevelRecord(feature_level=reachable),), response=response)
 
     def _reachable(self, nodes: tuple[NodeFeatureLevel, ...]) -> int | None:
         """The newest level that every node knows, if it is above the present one."""
-        levels = [node.feature_level_max or FEATURE_LEVEL_MIN for node in nodes]
+        levels = [node.feature_level_max or FEATURE_LEVEL_FIRST for node in nodes]
         reachable = min([self._known, *levels])
         return reachable if reachable > self._state.image.feature_level else None
 

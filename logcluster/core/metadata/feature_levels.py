@@ -35,10 +35,12 @@ from logcluster.core.metadata.topic_defaults import TOPIC_KEYS
 from logcluster.model.internal_topics import ONCE_INTERNAL_PREFIX, is_internal
 from logcluster.model.rights import ResourceType
 
-FEATURE_LEVEL_MIN: Final = 1
-"""Of a new cluster, and what a node knows that says nothing about levels."""
-FEATURE_LEVEL_MAX: Final = 4
-"""The newest level that this program knows. Levels 1 (release 0.1.0), 2 (0.2.0) and 3 (0.13.0) are frozen."""
+FEATURE_LEVEL_FIRST: Final = 1
+"""The level of metadata that states none, and of a node that reports none (release 0.1.0)."""
+FEATURE_LEVEL_MIN: Final = 4
+"""The lowest level that this version runs at: that of the previous release, 0.14.0. Older metadata is migrated."""
+FEATURE_LEVEL_MAX: Final = 5
+"""The highest level that this version supports."""
 
 UNFINISHED_CHANGES_LEVEL: Final = 2
 """From here on a controller may leave a change of many partitions to the next one, who knows how to finish it."""
@@ -133,9 +135,9 @@ def level_needed(record: MetadataRecord) -> int:
 def _level_of_kind(record: MetadataRecord) -> int:
     match record:
         case PartitionChangeRecord():
-            return FEATURE_LEVEL_MIN if record.assignment is None else MOVES_LEVEL
+            return FEATURE_LEVEL_FIRST if record.assignment is None else MOVES_LEVEL
         case PartitionRecord():
-            level = FEATURE_LEVEL_MIN if record.move is None else MOVES_LEVEL
+            level = FEATURE_LEVEL_FIRST if record.move is None else MOVES_LEVEL
             return UNCLEAN_EPOCH_LEVEL if record.unclean_epoch else level
         case BalanceRecord() | RemoteLogRecord():
             return MOVES_LEVEL if isinstance(record, BalanceRecord) else TIERING_LEVEL
@@ -157,7 +159,7 @@ def _level_of_kind(record: MetadataRecord) -> int:
         case BrokerChangeRecord():
             return _broker_change_level(record)
         case _:
-            return FEATURE_LEVEL_MIN
+            return FEATURE_LEVEL_FIRST
 
 
 def _broker_change_level(record: BrokerChangeRecord) -> int:
@@ -165,4 +167,4 @@ def _broker_change_level(record: BrokerChangeRecord) -> int:
         return IMPAIRMENTS_LEVEL
     if record.external is not None:
         return EXTERNAL_ADDRESSES_LEVEL
-    return FEATURE_LEVEL_MIN if record.machine is None else MACHINES_LEVEL
+    return FEATURE_LEVEL_FIRST if record.machine is None else MACHINES_LEVEL

@@ -153,18 +153,27 @@ class MetadataImage:
         """What differs from the defaults in the settings of a group, be there one or not."""
         return self.group_configs.get(group, _NO_CONFIG)
 
+    @property
+    def is_loaded(self) -> bool:
+        """False for the empty image that a broker has until the controller has sent it the metadata."""
+        return self.offset > 0
+
+    def check_loaded(self) -> None:
+        """Raise `CoordinatorNotAvailable` unless the image is loaded."""
+        if not self.is_loaded:
+            raise CoordinatorNotAvailable("this broker has not loaded the cluster metadata yet", hint="try again")
+
     def check_feature_level(self, feature_level: int, what: str) -> None:
-        """Return if every node knows something.
+        """Refuse a feature that the nodes of the previous release lack, until the cluster has reached its level.
 
         Args:
-            what: in the plural.
+            what: the feature, in the plural.
 
         Raises:
-            CoordinatorNotAvailable: this is no image yet, and what the cluster knows is more than it can say.
-            UnsupportedVersion: some nodes do not know it.
+            CoordinatorNotAvailable: the image is not loaded.
+            UnsupportedVersion: the cluster's level is lower.
         """
-        if not self.offset:
-            raise CoordinatorNotAvailable("this broker has not loaded the cluster metadata yet", hint="try again")
+        self.check_loaded()
         if self.feature_level < feature_level:
             raise UnsupportedVersion(
                 f"{what} require feature level {feature_level}, but the cluster is at level {self.feature_level}",

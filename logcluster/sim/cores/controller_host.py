@@ -16,6 +16,7 @@ from random import Random
 
 from logcluster.core.controller.controller import Controller, ControllerConfig
 from logcluster.core.controller.requests import CreateTopics, NewTopic, Request, Response
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.errors import Disconnected, LogClusterError, NotController
@@ -67,7 +68,7 @@ class ControllerHost:
         self._pending: deque[_Entry] = deque()
         self._fails_after_proposal: int | None = None
         """Downtime of a failover that strikes while the next entry is still uncommitted."""
-        self.committed: MetadataImage = EMPTY
+        self.committed: MetadataImage = replace(EMPTY, feature_level=FEATURE_LEVEL_MAX)
         self.controller: Controller | None = None
         self.topic_id: TopicId | None = None
         self.begin_term()

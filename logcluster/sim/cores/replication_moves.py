@@ -8,7 +8,6 @@ from __future__ import annotations
 from random import Random
 
 from logcluster.core.controller.move_requests import AlterReassignments, Reassignment
-from logcluster.core.controller.requests import UpgradeCluster
 from logcluster.sim.cores.controller_host import TOPIC
 from logcluster.sim.cores.replication_world import ReplicationWorld
 
@@ -21,8 +20,7 @@ class Mover:
         self._rng = Random(world.rng.getrandbits(32))
 
     def start(self) -> None:
-        """Raise the feature level, and act until the faults end."""
-        self._world.controller.submit(UpgradeCluster(voters={}), _ignore)
+        """Act until the faults end."""
         self._act_later()
 
     def _act_later(self) -> None:

@@ -7,9 +7,7 @@ and elections that no rule allows. Sources: KIP-966 (eligible replicas), KIP-841
 
 from __future__ import annotations
 
-from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage
-from logcluster.core.metadata.records import MetadataRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.errors import LogClusterError
 from logcluster.model.invariants import InvariantViolation
@@ -46,7 +44,7 @@ class Metadata:
             )
             return
         context.image = self._images[index] = image
-        self._check_feature_level(before, image, records)
+        self._check_feature_level(before, image)
         self._check_replaced_disks(before, image, delta)
         for registration in delta.changed_partitions:
             known = before.partition(registration.topic_id, registration.partition)
@@ -54,22 +52,18 @@ class Metadata:
                 self._moves.on_change(image, known, registration)
                 self._check_change(image, known, registration)
 
-    def _check_feature_level(
-        self, before: MetadataImage, image: MetadataImage, records: tuple[MetadataRecord, ...]
-    ) -> None:
-        """feature-level-unknown: a record above the level, or a level above what a node knows when it is raised.
+    def _check_feature_level(self, before: MetadataImage, image: MetadataImage) -> None:
+        """feature-level-unknown: the level rises above what a node supports.
 
-        A version that comes to a node later on is the operator's doing; it is refused.
+        An older version that is installed later is the operator's doing, and is refused.
         """
-        needed = max(map(level_needed, records), default=image.feature_level)
         nodes = self._context.world.nodes.values() if image.feature_level > before.feature_level else ()
-        unaware = [node.name for node in nodes if node.feature_level_max < image.feature_level]
-        if unaware or needed > image.feature_level:
+        if unaware := [node.name for node in nodes if node.feature_level_max < image.feature_level]:
             self._context.report(
                 "feature-level-unknown",
                 image.offset,
-                f"entry {image.offset} requires feature level {needed} (cluster level: {image.feature_level}), which "
-                f"{unaware} do not support",
+                f"entry {image.offset} raises the feature level to {image.feature_level}, which {unaware} do not "
+                "support",
             )
 
     def begin_anew(self) -> None:

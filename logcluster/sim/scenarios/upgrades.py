@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 
-OLD: Final = 1
-NEW: Final = 2
+OLD: Final = FEATURE_LEVEL_MIN
+NEW: Final = FEATURE_LEVEL_MAX
 
 
 async def _replace(stage: Stage, node: int, feature_level_max: int) -> None:

@@ -23,7 +23,6 @@ from logcluster.apps.standby import FollowOptions, Promotion
 from logcluster.broker.backup import attempt
 from logcluster.check.history import Recorder
 from logcluster.client.client import Client
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.errors import GroupIdNotFound, LogClusterError
 from logcluster.runtime import failpoints
 from logcluster.runtime.window import for_each
@@ -74,7 +73,7 @@ class Drill:
         # Only the crowd of other runs needs a low limit on connections.
         settings = {key: value for key, value in options.settings.items() if key != "listeners.connections_max"}
         settings |= {"queues.partitions": 2, "schedules.partitions": 2}
-        options = replace(options, settings=settings, serves_kafka=True, feature_level_max=FEATURE_LEVEL_MAX)
+        options = replace(options, settings=settings, serves_kafka=True)
         self.world = World(seed, replace(options, cluster_id="east", node_prefix="east"))
         west = World(seed, replace(options, cluster_id="west", node_prefix="west"), beside=self.world)
         self.sites = (self._site(self.world, Role.PRIMARY), self._site(west, Role.STANDBY))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 from logcluster.core.controller.controller import Controller, ControllerConfig
@@ -15,15 +16,18 @@ from logcluster.core.controller.requests import (
     NewTopic,
     RegisterBroker,
 )
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 
 CLUSTER_ID = "cluster"
+FOUNDED = replace(EMPTY, feature_level=FEATURE_LEVEL_MAX)
+"""A controller is active only at a level that this version runs at."""
 
 
 class Bench:
     """Brokers are given by number; the clock stands unless a test moves `now_ms`."""
 
-    def __init__(self, brokers: int = 0, *, seed: int = 1, image: MetadataImage = EMPTY, **options) -> None:
+    def __init__(self, brokers: int = 0, *, seed: int = 1, image: MetadataImage = FOUNDED, **options) -> None:
         self.now_ms = 0
         self.index = image.offset
         self.log = []

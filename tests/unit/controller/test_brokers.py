@@ -69,7 +69,6 @@ def test_where_a_broker_runs_is_written_down_once_every_node_can_read_it():
     index = bench.index
     bench.beat(1, machine="m1")
     assert (bench.index, bench.image.brokers[1].machine) == (index, "")
-    bench.do_records([FeatureLevelRecord(feature_level=MACHINES_LEVEL)])
     bench.beat(1, machine="m1")
     assert bench.image.brokers[1].machine_name == "m1"
     assert bench.image.brokers[0].machine_name == bench.image.brokers[0].host
@@ -80,7 +79,6 @@ def test_where_a_broker_runs_is_written_down_once_every_node_can_read_it():
 
 def test_where_a_broker_runs_survives_snapshots_and_restarts_until_it_says_otherwise():
     bench = Bench(2)
-    bench.do_records([FeatureLevelRecord(feature_level=MACHINES_LEVEL)])
     bench.beat(1, machine="m1")
     bench.crash(1)
     bench.register(1, incarnation=b"b", feature_level_max=MACHINES_LEVEL)

@@ -19,7 +19,6 @@ ADDRESS = ExternalAddress("outside", 30070, 30071, 30092)
 def exposed() -> Bench:
     """Two brokers, of which broker 1 has an external address."""
     bench = Bench(2)
-    bench.do_records([FeatureLevelRecord(feature_level=EXTERNAL_ADDRESSES_LEVEL)])
     bench.beat(1, external=ADDRESS)
     return bench
 
@@ -29,7 +28,6 @@ def test_the_address_is_recorded_once_as_soon_as_the_level_allows() -> None:
     bench.do_records([FeatureLevelRecord(feature_level=EXTERNAL_ADDRESSES_LEVEL - 1)])
     bench.beat(1, external=ADDRESS)
     assert bench.image.brokers[1].external == NO_EXTERNAL_ADDRESS
-    bench.do_records([FeatureLevelRecord(feature_level=EXTERNAL_ADDRESSES_LEVEL)])
     bench.beat(1, external=ADDRESS)
     index = bench.index
     bench.beat(1, external=ADDRESS)

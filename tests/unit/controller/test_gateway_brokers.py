@@ -9,7 +9,6 @@ from logcluster.core.controller.move_requests import AlterReassignments, Reassig
 from logcluster.core.controller.requests import CreateTopics, NewTopic
 from logcluster.core.metadata.feature_levels import GATEWAYS_LEVEL, level_needed
 from logcluster.core.metadata.image_records import registration_record
-from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import InvalidConfig, InvalidReplicaAssignment, InvalidReplicationFactor, InvalidRequest
 from logcluster.wire.records import decode_snapshot, encode_snapshot
 
@@ -20,7 +19,6 @@ GATEWAY = {"is_gateway": True, "feature_level_max": GATEWAYS_LEVEL}
 def bench():
     """Brokers 0 and 1, and the gateway 2."""
     bench = Bench(2)
-    bench.do_records([FeatureLevelRecord(feature_level=GATEWAYS_LEVEL)])
     bench.register(2, **GATEWAY)
     bench.beat(2)
     return bench

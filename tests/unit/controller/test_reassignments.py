@@ -21,7 +21,6 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.metadata.feature_levels import MOVES_LEVEL
 from logcluster.core.metadata.move_transitions import move_transition
-from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import (
     InvalidReplicaAssignment,
     InvalidRequest,
@@ -38,7 +37,6 @@ from logcluster.wire.records import decode_batch, decode_snapshot, encode_batch,
 
 def cluster(replicas=(0, 1, 2), *, partitions=1, changes_max=200, **config):
     bench = Bench(6, changes_per_entry_max=changes_max)
-    bench.do_records((FeatureLevelRecord(feature_level=MOVES_LEVEL),))
     bench.topic(assignments=(replicas,) * partitions, **config)
     return bench
 

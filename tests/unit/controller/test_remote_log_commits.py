@@ -16,7 +16,7 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.records import FeatureLevelRecord, RemoteLogRecord, RemoveTopicRecord
+from logcluster.core.metadata.records import RemoteLogRecord, RemoveTopicRecord
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.errors import (
     FencedLeaderEpoch,
@@ -42,7 +42,6 @@ SECOND = replace(FIRST, revision=2, end_offset=20, segment_count=2, manifest="se
 def bench() -> Bench:
     """Has the tiered topic `t`, with 40 partitions that broker 0 leads."""
     bench = Bench(3)
-    bench.do_records([FeatureLevelRecord(feature_level=3)])
     bench.topic(assignments=((0, 1, 2),) * 40, remote_storage_enable="true")
     return bench
 

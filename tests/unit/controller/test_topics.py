@@ -16,7 +16,6 @@ from logcluster.core.controller.requests import (
     DrainBroker,
     NewTopic,
 )
-from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import (
     InvalidConfig,
     InvalidPartitions,
@@ -56,7 +55,6 @@ def test_two_underscores_are_for_users_too_once_every_node_knows_the_clusters_ow
     """Debezium and Cruise Control call their topics so; nodes of the first level take these for the cluster's own."""
     names = ("__debezium-heartbeat.db", "__CruiseControlMetrics")
     assert {refusal(bench, name=name) for name in names} == {UnsupportedVersion}
-    bench.do_records([FeatureLevelRecord(feature_level=2)])
     create(bench, *(NewTopic(name=name) for name in names))
     assert bench.image.topic_ids.keys() == set(names)
     bench.do(CreatePartitions(topic=names[0], partitions=2))
@@ -68,7 +66,6 @@ def test_two_underscores_are_for_users_too_once_every_node_knows_the_clusters_ow
     "name", [GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC, METADATA_TOPIC, "__logcluster-x"]
 )
 def test_the_clusters_own_names_are_nobodys(bench, name):
-    bench.do_records([FeatureLevelRecord(feature_level=2)])
     assert refusal(bench, name=name) is InvalidTopic
 
 
