@@ -23,10 +23,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from examples.flights_check import ReadBack
 from examples.flights_data import Row, read_flights
-from logcluster.client.client import Client
-from logcluster.client.futures import RecordFuture
-from logcluster.client.producer import Producer
-from logcluster.model.errors import BufferFull, LogClusterError
+from logcluster import BufferFull, Client, LogClusterError, Producer, RecordFuture
 from logcluster.testing import Cluster
 
 TOPIC = "flights"

@@ -20,7 +20,7 @@ from contextlib import asynccontextmanager
 
 import logcluster
 from examples.flights_data import read_flights
-from logcluster.client.client import Client
+from logcluster import Client
 from logcluster.testing import Cluster
 
 TOPIC = "flights"

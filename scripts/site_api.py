@@ -1,6 +1,6 @@
 """A Griffe extension that omits internal methods from the API reference.
 
-They have public names because released versions had them, and their docstrings say that they are internal.
+They have no underscore because other modules of the client call them. Their docstrings say that they are internal.
 """
 
 from __future__ import annotations

@@ -394,9 +394,7 @@ def check_bootstrap(text: str) -> None:
 CommandFunction = Callable[..., object]
 
 
-def command(
-    group: typer.Typer, name: str, *, example: str, hidden: bool = False
-) -> Callable[[CommandFunction], CommandFunction]:
+def command(group: typer.Typer, name: str, *, example: str) -> Callable[[CommandFunction], CommandFunction]:
     """Register a function, whose first parameter takes the `Settings`, as a command of `group`.
 
     Args:
@@ -427,7 +425,7 @@ def command(
         parameters += global_parameters()
         wrapper.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
         wrapper.__annotations__ = {parameter.name: parameter.annotation for parameter in parameters}
-        group.command(name, cls=Command, help=_help_text(function, example), hidden=hidden)(wrapper)
+        group.command(name, cls=Command, help=_help_text(function, example))(wrapper)
         return function
 
     return register

@@ -18,7 +18,7 @@ import logcluster
 
 ROOT = Path(logcluster.__file__).parents[1]
 NOT_FOR_APPLICATIONS = "not for applications."
-"""Marks a method that was released without an underscore, but that only the client calls."""
+"""Marks a method without an underscore that only the client calls."""
 ONLY_IN_INTERNAL_METHODS = {"Outcome"}
 
 

@@ -34,28 +34,7 @@ class Outcome(NamedTuple):
     delay_ms: int | None = None
     error: str = ""
     reason: str = ""
-
-    @property
-    def traceback(self) -> str:
-        """For the dead letter. It is no field, because 0.2.0 released this tuple with five."""
-        return ""
-
-
-class _TracedOutcome(Outcome):
-    """An outcome with a traceback."""
-
-    _traceback: str
-
-    @property
-    def traceback(self) -> str:
-        return self._traceback
-
-
-def with_traceback(outcome: Outcome, traceback: str) -> Outcome:
-    """An equal outcome that carries a traceback."""
-    traced = _TracedOutcome(*outcome)
-    traced._traceback = traceback
-    return traced
+    traceback: str = ""
 
 
 ACCEPT: Final = Outcome(pb.SETTLEMENT_KIND_ACCEPT)
@@ -67,8 +46,8 @@ def failure(error: BaseException) -> Outcome:
     """The outcome of work that ended with an exception; a usage error is not the record's failure."""
     if is_misuse(error):
         return RETURN
-    outcome = Outcome(pb.SETTLEMENT_KIND_RELEASE, error=safe_text(type(error).__name__), reason=safe_text(error))
-    return with_traceback(outcome, format_traceback(error))
+    name = safe_text(type(error).__name__)
+    return Outcome(pb.SETTLEMENT_KIND_RELEASE, error=name, reason=safe_text(error), traceback=format_traceback(error))
 
 
 def coroutine_function(method: Method) -> Method:

@@ -432,15 +432,14 @@ def _fill(target: pb.PartitionSettlements, place: Place, parts: list[Part]) -> N
     target.topic = place.topic
     target.partition = place.partition
     target.topic_id = place.topic_id
-    alike: dict[tuple[Outcome, str, int], list[int]] = {}
+    alike: dict[tuple[Outcome, int], list[int]] = {}
     for part in parts:
-        key = part.outcome, part.outcome.traceback, part.lease.delivery_count
-        offsets = alike.get(key)
+        offsets = alike.get((part.outcome, part.lease.delivery_count))
         if offsets is None:
-            alike[key] = list(part.offsets)
+            alike[part.outcome, part.lease.delivery_count] = list(part.offsets)
         else:
             offsets += part.offsets
-    for (outcome, traceback, delivery_count), offsets in alike.items():
+    for (outcome, delivery_count), offsets in alike.items():
         ordered = sorted(set(offsets))
         settlement = target.settlements.add(
             delivery_count=delivery_count,
@@ -449,7 +448,7 @@ def _fill(target: pb.PartitionSettlements, place: Place, parts: list[Part]) -> N
             delay_ms=outcome.delay_ms,
             error=outcome.error,
             reason=outcome.reason,
-            traceback=traceback,
+            traceback=outcome.traceback,
         )
         if ordered[-1] - ordered[0] == len(ordered) - 1:
             settlement.first_offset, settlement.last_offset = ordered[0], ordered[-1]

@@ -19,7 +19,7 @@ from support import worker_app
 from support.worker_app import Job
 
 import logcluster
-from logcluster.client.queue.delivery import rejected, with_traceback
+from logcluster.client.queue.delivery import rejected
 from logcluster.model.limits import QUEUE_TRACEBACK_BYTES_MAX
 from logcluster.testing import Cluster, InProcessCluster
 
@@ -391,7 +391,7 @@ async def test_a_group_needs_its_rights_for_dead_letters_at_startup(tmp_path):
 async def test_a_broker_truncates_a_traceback(shop):
     await shop.send(Job("fail"))
     async with shop.client.queue(shop.name, group=shop.name) as queue:
-        await queue.settle(await queue.read(1), with_traceback(rejected("", ""), "€" * 10_000))
+        await queue.settle(await queue.read(1), rejected("", "")._replace(traceback="€" * 10_000))
     [letter] = await shop.letters(1)
     assert letter.traceback == "€" * (QUEUE_TRACEBACK_BYTES_MAX // 3)
 

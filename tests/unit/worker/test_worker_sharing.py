@@ -9,7 +9,7 @@ from support.client.virtual_time import in_virtual_time
 import logcluster
 from logcluster.client.misuse import is_misuse
 from logcluster.client.queue import settling
-from logcluster.client.queue.delivery import rejected, with_traceback
+from logcluster.client.queue.delivery import rejected
 from logcluster.testing import InProcessCluster
 
 producers = []
@@ -51,7 +51,7 @@ async def test_many_tracebacks_are_spread_over_several_requests(monkeypatch):
     cluster._SettleRecords = counting
     async with cluster.client() as client, client.queue("jobs", group="g") as queue:
         for delivery in await take(queue, 6):
-            await queue.ended(delivery, with_traceback(rejected("", ""), f"{delivery.offset:10}"))
+            await queue.ended(delivery, rejected("", "")._replace(traceback=f"{delivery.offset:10}"))
     assert sum(counts) == 6 and max(counts) == 2
 
 
