@@ -9,6 +9,7 @@ from google.protobuf.message import DecodeError
 
 from fuzz.target import Target
 from logcluster.wire import replica_messages as messages
+from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 
 
 def read_messages(data: bytes) -> None:
@@ -29,7 +30,7 @@ def _messages() -> Iterator[bytes]:
     news = [(1, b"some batches", 10, 0, 12), (2, b"", 7, 3, 7)]
     yield b"".join(messages.encode_data(news))
     yield messages.encode_reports([(1, 12, 12, 0), (2, 7, 7, 3)], 4_096)
-    yield messages.news_to_pb(news[0]).SerializeToString()
+    yield pb.ReplicateResponse(partitions=[pb.PartitionData(handle=1, batches=b"some batches")]).SerializeToString()
 
 
 TARGETS: Final = (Target("replica-messages", "data and reports on a replica stream", read_messages, _messages),)

@@ -38,9 +38,7 @@ class FeedHost(Protocol):
     def known_broker_epoch(self, broker_id: int) -> int | None:
         """Epoch of the broker's registration in the metadata applied here."""
 
-    def open_feed(
-        self, stream: DirectStream, *, follower_id: int, follower_broker_epoch: int, reads_fixed_fields: bool
-    ) -> ReplicaFeed:
+    def open_feed(self, stream: DirectStream, *, follower_id: int, follower_broker_epoch: int) -> ReplicaFeed:
         """A feed for one stream."""
 
 
@@ -94,12 +92,7 @@ class ReplicationServicer:
         known = host.known_broker_epoch(hello.broker_id)
         if known is not None and hello.broker_epoch < known:
             raise StaleBrokerEpoch(broker_id=hello.broker_id, broker_epoch=known)
-        return host.open_feed(
-            stream,
-            follower_id=hello.broker_id,
-            follower_broker_epoch=hello.broker_epoch,
-            reads_fixed_fields=hello.reads_fixed_fields,
-        )
+        return host.open_feed(stream, follower_id=hello.broker_id, follower_broker_epoch=hello.broker_epoch)
 
 
 def _fail(stream: DirectStream, _name: str, error: BaseException) -> None:

@@ -4,8 +4,7 @@
                                                      | size u32 | that many bytes of stamped record batches
     reports   0 u8 | credit in bytes u32 | for each partition: handle u32 | reported offset, log end, log start i64
 
-All integers are big-endian. No protobuf message starts with a zero byte, so the first byte identifies the format. These
-forms are sent only to a peer that has set `reads_fixed_fields`, which earlier versions never do.
+All integers are big-endian. No protobuf message starts with a zero byte, so the first byte identifies the format.
 """
 
 from __future__ import annotations
@@ -91,18 +90,6 @@ def decode_reports(payload: Buffer) -> Reports:
         raise ValueError("a replica stream report has an invalid size")
     _, credit_bytes = _REPORTS.unpack_from(payload)
     return tuple.__new__(Reports, ([*_PROGRESS.iter_unpack(payload[_REPORTS.size :])], credit_bytes))
-
-
-def news_to_pb(news: PartitionNews) -> pb.PartitionData:
-    """Build the protobuf form, for a follower of an earlier version."""
-    handle, batches, high_watermark, log_start_offset, log_end_offset = news
-    return pb.PartitionData(
-        handle=handle,
-        batches=batches,
-        high_watermark=high_watermark,
-        log_start_offset=log_start_offset,
-        log_end_offset=log_end_offset,
-    )
 
 
 def read_request(payload: Buffer) -> pb.ReplicateRequest | Reports:

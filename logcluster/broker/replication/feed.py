@@ -61,7 +61,6 @@ from logcluster.wire.replica_messages import (
     decode_reports,
     encode_data,
     has_fixed_fields,
-    news_to_pb,
 )
 from logcluster.wire.status import error_detail
 
@@ -175,7 +174,6 @@ class ReplicaFeed:
     """All subscriptions of one follower broker on one stream.
 
     Args:
-        reads_fixed_fields: see `wire.replica_messages`.
         throttles, scope: for the copies of moves; see `Copier`.
     """
 
@@ -191,14 +189,12 @@ class ReplicaFeed:
         disk: DiskExecutor,
         throttles: CopyThrottles,
         scope: TaskScope,
-        reads_fixed_fields: bool = False,
     ) -> None:
         self.copier = Copier(self, throttles=throttles, clock=clock, disk=disk, scope=scope)
         self.stream = stream
         self.follower_id = follower_id
         self.follower_broker_epoch = follower_broker_epoch
         self.ready: dict[FeedSubscription, None] = {}
-        self._reads_fixed_fields = reads_fixed_fields
         self._find_partition = find_partition
         self._clock = clock
         self._disk = disk
@@ -217,8 +213,11 @@ class ReplicaFeed:
         self._high_watermark_timer: asyncio.TimerHandle | None = None
         self._high_watermark_delay_ms = HIGH_WATERMARK_DELAY_MS
         self._patience_timer: asyncio.TimerHandle | None = None
-        self._hello = broker_epoch
-        """To be sent with the first message; 0 afterwards."""
+        # Without `reads_fixed_fields`, a follower of 0.14.0 would send all its reports as protobuf.
+        self._control: pb.ReplicateResponse | None = pb.ReplicateResponse(
+            broker_epoch=broker_epoch, reads_fixed_fields=True
+        )
+        """A message that precedes any further data: the greeting, or the ends of subscriptions."""
         self._is_taking = False
         """A message of the follower is dealt with in several turns."""
         stream.run_directly(self._take_directly, self._fill)
@@ -449,22 +448,20 @@ class ReplicaFeed:
 
     def _fill(self) -> None:
         """Send one message of what is ready; what is left goes in the next turn."""
-        news = self.collect()
-        responses = self._take_responses() if self._responses else self._responses
-        if news or responses or self._hello:
+        if self._control is None:
+            news = self.collect()
+            if self._responses:
+                self._control = pb.ReplicateResponse(partitions=self._take_responses())
+        else:
+            news = []
+        if news:  # what was read for a subscription comes before its end
             failpoint("replication.feed.before_message")
-            if self._reads_fixed_fields and not responses and not self._hello:
-                self.stream.send_now(encode_data(news))
-            else:
-                # What was read for a subscription comes before its end.
-                message = pb.ReplicateResponse(
-                    partitions=[*map(news_to_pb, news), *responses],
-                    broker_epoch=self._hello,
-                    reads_fixed_fields=bool(self._hello),
-                )
-                self._hello = 0
-                self.stream.send_now((message.SerializeToString(),))
-        if self.ready or self._responses:
+            self.stream.send_now(encode_data(news))
+        elif self._control is not None:
+            failpoint("replication.feed.before_message")
+            message, self._control = self._control, None
+            self.stream.send_now((message.SerializeToString(),))
+        if self.ready or self._responses or self._read_news or self._control is not None:
             self.stream.write_soon()
 
     def _take_responses(self) -> list[pb.PartitionData]:

@@ -320,9 +320,7 @@ class ReplicaManager:
         leadership.replica.check_writable()
         return leadership.delete_records(before_offset)
 
-    def open_feed(
-        self, stream: DirectStream, *, follower_id: int, follower_broker_epoch: int, reads_fixed_fields: bool
-    ) -> ReplicaFeed:
+    def open_feed(self, stream: DirectStream, *, follower_id: int, follower_broker_epoch: int) -> ReplicaFeed:
         """The leader side of one replica stream."""
         return ReplicaFeed(
             stream,
@@ -332,7 +330,6 @@ class ReplicaManager:
             find_partition=self.hosted.partition_by_id,
             clock=self.clock,
             disk=self.disk,
-            reads_fixed_fields=reads_fixed_fields,
             throttles=self.sent_copies,
             scope=self._scope,
         )

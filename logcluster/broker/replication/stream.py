@@ -162,7 +162,6 @@ class ReplicaStream:
         self._is_room_reported = False
         self._call: ReplicateCall | None = None
         self._leader_broker_epoch: int | None = None
-        self._leader_reads_fixed_fields = False
         self._is_taking = False
         """A message of the leader is dealt with in several turns."""
         self._waiter: asyncio.Future[None] | None = None
@@ -268,7 +267,7 @@ class ReplicaStream:
             broker_epoch=broker_epoch,
             leader_id=self.leader_id,
             leader_broker_epoch=self._leader_broker_epoch or 0,
-            reads_fixed_fields=True,
+            reads_fixed_fields=True,  # or a leader of 0.14.0 would send all data as protobuf
         )
         failpoint("replication.follower.before_hello")
         try:
@@ -297,7 +296,6 @@ class ReplicaStream:
         self._put_off.clear()
         self._credit_to_give = 0
         self._is_room_reported = False
-        self._leader_reads_fixed_fields = False
         for timer in self._retry_timers.values():
             timer.cancel()
         self._retry_timers.clear()
@@ -337,12 +335,7 @@ class ReplicaStream:
                 log = replica.log
                 reports.append((subscription.handle, replica.reported_offset, log.log_end_offset, log.log_start_offset))
         credit_bytes, self._credit_to_give = self._credit_to_give, 0
-        if (
-            self._leader_reads_fixed_fields
-            and self._is_room_reported
-            and not self._to_subscribe
-            and not self._to_unsubscribe
-        ):
+        if self._is_room_reported and not self._to_subscribe and not self._to_unsubscribe:
             call.send_now((encode_reports(reports, credit_bytes),))
             return
         call.send_now((self._request(reports, credit_bytes).SerializeToString(),))
@@ -415,8 +408,6 @@ class ReplicaStream:
     async def _take(self, response: pb.ReplicateResponse | list[PartitionNews]) -> None:
         """Take in a message of any kind and size."""
         if isinstance(response, pb.ReplicateResponse):
-            if response.reads_fixed_fields:
-                self._leader_reads_fixed_fields = True
             partitions: Sequence[pb.PartitionData | PartitionNews] = response.partitions
         else:
             partitions = response
@@ -435,7 +426,7 @@ class ReplicaStream:
             self._call.write_soon()
 
     def _on_data(self, data: pb.PartitionData) -> None:
-        """Of a leader of an earlier version, or the end of a subscription."""
+        """Handle the end of a subscription, or data that a leader of 0.14.0 sent with an end or its greeting."""
         subscription = self._by_handle.get(data.handle)
         if subscription is not None and (data.HasField("error") or data.HasField("diverging_epoch")):
             self._take_put_off(subscription)
@@ -506,7 +497,7 @@ class ReplicaStream:
         """End the subscription whose batches were not appended. It begins again unless the log has failed."""
         self._drop_subscription(following)
         if isinstance(error, DiskFull):
-            # Sent before the leader knew; one of an earlier version never does, so it is not asked too often.
+            # The leader sent them before it learned that the disk is full.
             self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
             return
         probe("replication.follower.refused_batches")

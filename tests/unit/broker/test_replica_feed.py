@@ -44,7 +44,6 @@ class Follower:
             scope=TaskScope("copies"),
             clock=self.clock,
             disk=GatedDisk(),
-            reads_fixed_fields=True,
         )
 
     def run_directly(self, _take: object, fill: Callable[[], None]) -> None:

@@ -294,8 +294,6 @@ class Outbox:
             message = read_response(payload)
             if isinstance(message, list):
                 news += [(handle, batches) for handle, batches, *_ in message]
-            else:  # the first one
-                news += [(data.handle, data.batches) for data in message.partitions]
         self._sent.clear()
         return news
 
@@ -304,7 +302,7 @@ async def test_a_feed_deals_with_many_partitions_in_many_turns(host: Host) -> No
     host.commit(created("many", OLD, MANY))
     await host.turns(host.count_led)
     sent = Outbox()
-    feed = host.manager.open_feed(sent, follower_id=2, follower_broker_epoch=7, reads_fixed_fields=True)
+    feed = host.manager.open_feed(sent, follower_id=2, follower_broker_epoch=7)
     subscribe = [
         pb.PartitionSubscribe(handle=index + 1, topic_id=OLD, partition=index, leader_epoch=0, fetch_offset=0)
         for index in range(MANY)
@@ -329,14 +327,14 @@ async def test_who_has_no_credit_is_not_looked_at_again_and_again(host: Host) ->
     host.commit(created("many", OLD, 2 * PARTITIONS_PER_MESSAGE_MAX))
     await host.turns(host.count_led)
     sent = Outbox()
-    feed = host.manager.open_feed(sent, follower_id=2, follower_broker_epoch=7, reads_fixed_fields=True)
+    feed = host.manager.open_feed(sent, follower_id=2, follower_broker_epoch=7)
     request = pb.ReplicateRequest(credit_bytes=1)
     for leadership in host.manager.hosted.led():
         index = leadership.replica.index
         request.subscribe.add(handle=index + 1, topic_id=OLD, partition=index, leader_epoch=0, fetch_offset=0)
     await feed.take(request)
-    while sent.next_message():
-        pass
+    while sent.is_asked:
+        sent.next_message()
     batch = build_batch([(5, None, b"a", [])])
     for leadership in host.manager.hosted.led():
         leadership.append(batch, validate_batch(batch, size_bytes_max=1 << 20), acks_all=False)

@@ -12,7 +12,6 @@ from logcluster.wire.replica_messages import (
     encode_data,
     encode_reports,
     has_fixed_fields,
-    news_to_pb,
     read_request,
     read_response,
 )
@@ -45,14 +44,9 @@ def test_reports_come_as_they_were_sent(partitions: list[tuple[int, int, int, in
             decode_reports(damaged)
 
 
-def test_protobuf_is_read_as_before() -> None:
-    """An earlier version gets the same in protobuf, and no such message is taken for one in fixed fields."""
-    response = pb.ReplicateResponse(partitions=[news_to_pb((7, b"batch", 5, 1, 6))])
+def test_protobuf_is_not_taken_for_fixed_fields() -> None:
+    response = pb.ReplicateResponse(partitions=[pb.PartitionData(handle=7, batches=b"batch")])
     assert not has_fixed_fields(response.SerializeToString())
     assert read_response(response.SerializeToString()) == response
-    (data,) = response.partitions
-    assert (data.handle, data.batches, data.high_watermark, data.log_start_offset, data.log_end_offset) == (
-        7, b"batch", 5, 1, 6,
-    )  # fmt: skip
     for request in (pb.ReplicateRequest(), pb.ReplicateRequest(credit_bytes=3)):
         assert read_request(request.SerializeToString()) == request

@@ -91,7 +91,7 @@ class ReplicaHello(_message.Message):
     """The broker that the follower expects to reach."""
     leader_broker_epoch: _builtins.int
     reads_fixed_fields: _builtins.bool
-    """True if the follower also accepts data in the fixed-field format of wire/replica_messages.py."""
+    """Always true. Without it, 0.14.0 does not send the fixed-field format of wire/replica_messages.py."""
     def __init__(
         self,
         *,
@@ -199,7 +199,7 @@ class ReplicateResponse(_message.Message):
     broker_epoch: _builtins.int
     """The leader's broker epoch, in the first message."""
     reads_fixed_fields: _builtins.bool
-    """In the first message: true if the leader also accepts reports in the fixed-field format."""
+    """In the first message; see ReplicaHello."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionData]: ...
     def __init__(
@@ -219,6 +219,8 @@ Global___ReplicateResponse: _TypeAlias = ReplicateResponse  # noqa: Y015
 
 @_typing.final
 class PartitionData(_message.Message):
+    """The end of a subscription. Only 0.14.0 also sends data in this form."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     HANDLE_FIELD_NUMBER: _builtins.int
