@@ -302,14 +302,6 @@ async def prove(
     raise failure
 
 
-def without_service(whom: object) -> errors.AuthenticationFailed:
-    """Of a server that has no such service."""
-    return errors.AuthenticationFailed(
-        f"{whom} runs a version that does not support authentication",
-        hint="upgrade it, or connect without a user or token",
-    )
-
-
 async def _write(call: Any, request: pb.AuthenticateRequest) -> None:
     with contextlib.suppress(asyncio.InvalidStateError):  # it has failed: `_read` says why
         await call.write(request)

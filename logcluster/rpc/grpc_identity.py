@@ -14,7 +14,7 @@ from typing import Any, Final
 import grpc
 
 from logcluster.model import errors
-from logcluster.rpc.credentials import AUTHENTICATE, Credentials, prove, without_service
+from logcluster.rpc.credentials import AUTHENTICATE, Credentials, prove
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2 as pb
 from logcluster.wire.status import status_from_error
@@ -26,7 +26,6 @@ FRESH_MS: Final = 5_000
 TIMEOUT_S: Final = 10.0
 _STATUS_LOST: Final = (grpc.StatusCode.INTERNAL, "Internal error from Core")
 _PROOF_ATTEMPTS_MAX: Final = 5
-_NOT_TAKEN: Final = (grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.UNAUTHENTICATED)
 
 
 class GrpcSession:
@@ -97,14 +96,12 @@ class GrpcSession:
         try:
             response = await _prove(lambda: open_call(timeout=TIMEOUT_S), self._identity)
         except grpc.aio.AioRpcError as error:
-            if self._identity.is_optional and error.code() in _NOT_TAKEN:
+            if self._identity.is_optional and error.code() is grpc.StatusCode.UNAUTHENTICATED:
                 self._authorization = ""
                 self._began_ms = self._clock.monotonic_ms()
                 self._renew_ms = self._began_ms + FRESH_MS
                 return
-            if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
-                raise
-            raise _as_rpc_error(without_service("the broker")) from error
+            raise
         except errors.LogClusterError as error:
             raise _as_rpc_error(error) from error
         self._authorization = f"Session {response.session_token}"

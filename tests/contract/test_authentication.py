@@ -72,7 +72,7 @@ class Cluster:
         ends_ms = None if self.token_lasts_ms is None else self.clock.now_ms() + self.token_lasts_ms
         return Identity("app", expires_ms=ends_ms)
 
-    async def serve(self, *, with_authentication: bool = True) -> Endpoint:
+    async def serve(self) -> Endpoint:
         if self.kind == "grpc":
             callers = GrpcCallers()
             judge_grpc_calls(callers, self.world.judge)
@@ -84,11 +84,8 @@ class Cluster:
                 network=self.network and self.network.node("server"),
             )
         echo_pb2_grpc.add_EchoServiceServicer_to_server(self.servicer, self.server)
-        if with_authentication:
-            service = AuthenticationServicer(
-                self.world.judge, rights=lambda: self.world.rights, now_ms=self.clock.now_ms
-            )
-            authentication_pb2_grpc.add_AuthenticationServiceServicer_to_server(service, self.server)
+        service = AuthenticationServicer(self.world.judge, rights=lambda: self.world.rights, now_ms=self.clock.now_ms)
+        authentication_pb2_grpc.add_AuthenticationServiceServicer_to_server(service, self.server)
         self.world.judge.look()
         port = await self.server.start("127.0.0.1", 0)
         self.ends.append(lambda: self.server.stop(0))
@@ -155,15 +152,6 @@ async def test_a_wrong_password_fails_all_calls_at_once_and_says_so(cluster):
     assert cluster.servicer.callers == []
 
 
-async def test_a_server_without_users_in_its_program_is_named_as_such(cluster):
-    endpoint = await cluster.serve(with_authentication=False)
-    with pytest.raises(errors.AuthenticationFailed, match="does not support authentication"):
-        await call(cluster.stub(endpoint, PasswordCredentials("alice", "secret")))
-    optional = PasswordCredentials(NODE_USER, SECRET, is_optional=True)
-    await call(cluster.stub(endpoint, optional))
-    assert cluster.servicer.callers == [ANONYMOUS]
-
-
 @pytest.mark.parametrize("cluster", ["grpc"], indirect=True)
 @pytest.mark.parametrize(("losses", "expected"), [(2, errors.AuthenticationFailed), (99, errors.Disconnected)])
 async def test_a_proof_is_repeated_if_grpc_loses_its_status(cluster, monkeypatch, losses, expected):
@@ -177,9 +165,9 @@ async def test_a_proof_is_repeated_if_grpc_loses_its_status(cluster, monkeypatch
         )
 
     monkeypatch.setattr("logcluster.rpc.grpc_identity.prove", racing_prove)
-    endpoint = await cluster.serve(with_authentication=False)
+    endpoint = await cluster.serve()
     with pytest.raises(expected):
-        await call(cluster.stub(endpoint, PasswordCredentials("alice", "secret")))
+        await call(cluster.stub(endpoint, PasswordCredentials("alice", "wrong")))
 
 
 @pytest.mark.parametrize("held_size_bytes_max", [lane_server.HELD_SIZE_BYTES_MAX, 0])

@@ -65,7 +65,7 @@ async def test_an_outsider_that_calls_an_unknown_internal_method_gets_no_node_sl
     async with LaneChannel(endpoint, clock=CLOCK, options=LaneOptions(is_node=True)) as channel:
         with pytest.raises(grpc.aio.AioRpcError) as refusal:
             await channel.unary_unary(f"{NODES_ONLY}v1.Unknown/Call")(b"", timeout=10)
-        assert (refusal.value.code(), server.slots.clients) == (grpc.StatusCode.PERMISSION_DENIED, 1)
+        assert (refusal.value.code(), server.slots.clients) == (grpc.StatusCode.UNIMPLEMENTED, 1)
     await server.stop(0)
 
 

@@ -13,7 +13,6 @@ from grpc.aio import AioRpcError
 from logcluster.model import errors
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.lane import channel as channel_module, server as server_module
-from logcluster.rpc.lane.channel import LaneChannel
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.runtime.clock import SystemClock
 from logcluster.wire.status import error_from_rpc
@@ -104,13 +103,3 @@ async def test_a_node_gets_in_where_clients_do_not(lane: Carrier) -> None:
     endpoint = await full_server(lane)
     lane.options = LaneOptions(is_node=True)
     await lane.stub(endpoint).Unary(EchoRequest(), timeout=10)
-
-
-async def test_a_node_of_the_first_release_gets_in_by_what_it_calls(lane: Carrier) -> None:
-    endpoint = await full_server(lane)
-    channel = lane.channel(endpoint)
-    assert isinstance(channel, LaneChannel)
-    with pytest.raises(AioRpcError) as caught:
-        await channel.unary_unary("/logcluster.internal.v1.NodeService/Probe")(b"", timeout=10)
-    assert error_from_rpc(caught.value).message == "this server has no method /logcluster.internal.v1.NodeService/Probe"
-    assert channel.is_connected

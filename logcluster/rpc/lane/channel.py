@@ -26,7 +26,7 @@ from logcluster.model.error_reasons import (
 )
 from logcluster.model.ids import Endpoint
 from logcluster.model.probes import probe
-from logcluster.rpc.credentials import AUTHENTICATE, Credentials, prove, without_service
+from logcluster.rpc.credentials import AUTHENTICATE, Credentials, prove
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.calls import DEADLINE_EXCEEDED_DETAILS, ClientCall, StreamStreamCall, UnaryUnaryCall
 from logcluster.rpc.lane.client_connection import ClientConnection
@@ -455,8 +455,6 @@ class LaneChannel:
 
     def _refuse_unproven(self, error: grpc.aio.AioRpcError | errors.LogClusterError) -> None:
         """End all calls that wait: it would be no better the next time. New ones are told the same for a moment."""
-        if isinstance(error, grpc.aio.AioRpcError) and error.code() is StatusCode.UNIMPLEMENTED:
-            error = without_service(self.endpoint)
         trailing: frames.MetadataItems
         if isinstance(error, errors.LogClusterError):
             code, details, trailing = status_from_error(error)

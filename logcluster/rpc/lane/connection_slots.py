@@ -1,9 +1,8 @@
 """The connection limits of a lane port: one for clients, and a separate one for the other nodes of the cluster.
 
-A node identifies itself right after the preface. A node of the first release does not, and is recognized when it calls
-an internal method. A connection therefore cannot be classified before its first call. A new connection takes a client
-slot if one is free. Otherwise it waits for its first call without a slot; if too many are waiting, the oldest is
-closed.
+A node identifies itself right after the preface, but may have to authenticate first. A connection therefore cannot be
+classified before its first call. A new connection takes a client slot if one is free. Otherwise it waits for its first
+call without a slot; if too many are waiting, the oldest is closed.
 """
 
 from __future__ import annotations
@@ -81,8 +80,6 @@ class ConnectionSlots(Generic[Connection]):
 
     def admits(self, connection: Connection, method: str) -> bool:
         """Return whether a connection that calls `method` may stay. Do not call it again after a refusal."""
-        if method.startswith(NODES_ONLY):
-            self.is_node(connection)
         if connection not in self._newcomers or method.startswith(PROOF):
             return True
         if len(self._clients) >= self.clients_max:
@@ -127,7 +124,7 @@ class ConnectionSlots(Generic[Connection]):
 
 
 def connection_limit_error(name: str, connections_max: int) -> BrokerNotAvailable:
-    """Build the refusal. Clients, including those of the first release, then try another broker."""
+    """Build the refusal. Clients then try another broker."""
     return BrokerNotAvailable(
         f"{name} refused the connection: connection limit of {connections_max:,} reached",
         hint="close unused connections, or raise `listeners.connections_max`",

@@ -580,8 +580,7 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
             if self._guarded(NODES_ONLY) is None:
                 server.slots.is_node(self)
         refusal = self._guarded(path)
-        # An unknown internal method must not earn a node slot either.
-        if refusal is not None and (method is not None or path.startswith(NODES_ONLY)):
+        if refusal is not None and method is not None:
             return _Refusal(path, error_status(refusal))
         if not self.is_refused and not server.admits(self, path):
             self.is_refused = True

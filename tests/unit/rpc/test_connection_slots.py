@@ -40,9 +40,8 @@ def test_nodes_find_places_however_many_clients_there_are() -> None:
     places.arrived("new node")
     places.is_node("new node")
     assert places.admits("new node", PUBLIC)
-    places.arrived("node of the first release")
-    assert places.admits("node of the first release", INTERNAL)
-    assert places.admits("node of the first release", PUBLIC)
+    places.arrived("client")
+    assert not places.admits("client", INTERNAL)
 
 
 def test_who_says_who_it_is_is_judged_by_what_comes_behind() -> None:
@@ -70,6 +69,7 @@ def test_false_nodes_take_the_places_of_nodes_and_no_more() -> None:
     places = full(nodes_max=2)
     for number in range(3):
         places.arrived(f"n{number}")
+        places.is_node(f"n{number}")
         assert places.admits(f"n{number}", INTERNAL) is (number < 2)
     assert places.clients == 2
 
@@ -80,5 +80,6 @@ def test_of_too_many_newcomers_who_has_waited_longest_goes() -> None:
         assert places.arrived(str(number)) is None
     assert places.arrived("node") == "0"
     places.left("0")
+    places.is_node("node")
     assert places.admits("node", INTERNAL)
     assert places.refused_total == 1
