@@ -33,7 +33,6 @@ from logcluster.model.internal_topics import is_internal
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.external_addresses import external_from_pb
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb, controller_pb2_grpc
-from logcluster.wire.records import snapshot_to_pb
 from logcluster.wire.remote_logs import remote_log_record_from_pb, remote_log_to_pb
 from logcluster.wire.replica_reports import reports_from_pb
 from logcluster.wire.status import error_detail
@@ -72,7 +71,9 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
         )
         registered = cast(RegisterBrokerResult, result)
         return pb.RegisterBrokerResponse(
-            broker_epoch=registered.broker_epoch, gateway=request.gateway, clean_restart=registered.is_clean_restart
+            broker_epoch=registered.broker_epoch,
+            gateway=request.gateway,  # a gateway of 0.14.0 stops without this echo
+            clean_restart=registered.is_clean_restart,
         )
 
     async def AlterPartitions(  # noqa: N802
@@ -144,11 +145,7 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
         first = await anext(aiter(request_iterator), None)
         if first is None:
             raise InvalidRequest("a broker session must start with a heartbeat")
-        feed = self._driver.open_session(
-            _heartbeat(first),
-            metadata_term=first.metadata_term,
-            takes_snapshot_parts=first.takes_snapshot_parts,
-        )
+        feed = self._driver.open_session(_heartbeat(first), metadata_term=first.metadata_term)
         feed.heard(first.sequence, wants_shutdown=first.want_shutdown)
         try:
             async with TaskScope(f"session-{first.broker_id}") as scope:
@@ -187,8 +184,8 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
             FailedReplica(topic_id=TopicId(item.topic_id), partition=item.partition, leader_epoch=item.leader_epoch)
             for item in request.failed_replicas
         ),
-        torn_logs={(TopicId(item.topic_id), item.partition): item.end_offset for item in request.torn_logs},
-        has_unverified_logs=request.has_unverified_logs if request.HasField("has_unverified_logs") else None,
+        torn_logs={(TopicId(item.topic_id), item.partition) for item in request.torn_logs},
+        has_unverified_logs=request.has_unverified_logs,
         replica_reports=reports_from_pb(request.replica_reports),
         feature_level_max=request.feature_level_max or FEATURE_LEVEL_FIRST,
         disk_full=request.disk_full,
@@ -215,10 +212,6 @@ def _session_response(update: SessionUpdate) -> pb.BrokerSessionResponse:
         exhausted_prefixes=update.exhausted_prefixes,
         reserved_prefixes=update.reserved_prefixes,
     )
-    if update.snapshot is not None:
-        response.snapshot.index = update.snapshot.offset
-        response.snapshot.term = update.snapshot.term
-        response.snapshot.snapshot.CopyFrom(snapshot_to_pb(update.snapshot))
     if update.part is not None:
         response.snapshot.index = update.part.index
         response.snapshot.term = update.part.term

@@ -102,14 +102,14 @@ class ClusterTime:
         return min(max(self.offset_ms, time_ms - received_ms), time_ms - sent_ms)
 
     def compare(
-        self, now_ms: int, own: Reading, peers: Sequence[Reading], *, silent_count: int = 0, old_count: int = 0
+        self, now_ms: int, own: Reading, peers: Sequence[Reading], *, silent_count: int = 0, clockless_count: int = 0
     ) -> None:
         """Update the time from one round of readings.
 
         Args:
             now_ms: the monotonic time.
             silent_count: the number of nodes that were asked and did not respond.
-            old_count: the number of nodes before 0.14.0, which respond without their clocks.
+            clockless_count: the number of nodes that responded without a reading, because they use their own clocks.
         """
         own_offset_ms, clocks = own.wall_offset_ms, _clock_per_machine([own, *peers])
         chosen = _majority(clocks)
@@ -127,7 +127,7 @@ class ClusterTime:
             self._set(now_ms, own_offset_ms if agree(own_offset_ms, chosen) else chosen)
         is_continued = all(any(agree(one, self.offset_ms) for one in some) for some in (confirmed, clocks))
         self.is_confirmed = has_majority or is_continued
-        is_plausible = not self._has_jumped_at_start and (bool(peers or old_count) or not silent_count)
+        is_plausible = not self._has_jumped_at_start and (bool(peers or clockless_count) or not silent_count)
         wait_ms = self._grace_ms if silent_count else min(self._grace_ms, GRACE_MS_MIN)  # NTP acts soon after a boot
         has_waited = now_ms - self._started_ms >= wait_ms and self._jump is None
         if has_witness or is_plausible or has_waited:

@@ -505,13 +505,8 @@ class ControllerDriver:
 
     # Sessions of brokers.
 
-    def open_session(
-        self, heartbeat: Heartbeat, *, metadata_term: int, takes_snapshot_parts: bool = False
-    ) -> SessionFeed:
+    def open_session(self, heartbeat: Heartbeat, *, metadata_term: int) -> SessionFeed:
         """Begin a broker's session with its first heartbeat; an earlier session of the broker ends.
-
-        Args:
-            takes_snapshot_parts: the broker need not get a snapshot as one message.
 
         Raises:
             NotController, StaleBrokerEpoch: the broker must look elsewhere, or register.
@@ -533,7 +528,7 @@ class ControllerDriver:
             committed=lambda: self.committed,
             may_shut_down=active.controller.may_shut_down,
             sessions=active.controller.sessions,
-            snapshots=self._snapshots.for_brokers if takes_snapshot_parts else None,
+            snapshots=self._snapshots.for_brokers,
             turns=self._turns,
         )
         active.feeds[heartbeat.broker_id] = feed

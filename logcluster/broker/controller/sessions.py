@@ -2,7 +2,6 @@
 
 A feed is a cursor and holds no copy of unsent entries, so a slow broker costs only a snapshot once the tail has
 moved past it. A snapshot is written once for all brokers and sent in parts, a few in each turn of the event loop.
-Brokers of the first release accept it only as a single message.
 """
 
 from __future__ import annotations
@@ -115,10 +114,9 @@ class CommittedTail:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SessionUpdate:
-    """One message to a broker: its state, and either entries, a whole image or a part of an image."""
+    """One message to a broker: its state, and either entries or a part of a snapshot."""
 
     entries: list[TailEntry]
-    snapshot: MetadataImage | None
     part: SnapshotPart | None = None
     is_fenced: bool
     may_shut_down: bool
@@ -144,8 +142,8 @@ class SessionFeed:
         committed: Callable[[], MetadataImage],
         may_shut_down: Callable[[int], bool],
         sessions: BrokerSessions,
-        snapshots: Callable[[], Awaitable[WrittenSnapshot]] | None = None,
-        turns: LoopBudget | None = None,
+        snapshots: Callable[[], Awaitable[WrittenSnapshot]],
+        turns: LoopBudget,
     ) -> None:
         self.broker_id = broker_id
         self.broker_epoch = broker_epoch
@@ -157,7 +155,7 @@ class SessionFeed:
         self._may_shut_down = may_shut_down
         self._sessions = sessions
         self._snapshots = snapshots
-        self._turns = turns or LoopBudget()
+        self._turns = turns
         self._parts: Iterator[SnapshotPart] | None = None
         self._sequence = 0
         self._sequence_sent = -1
@@ -191,7 +189,7 @@ class SessionFeed:
         while True:
             if self._error is not None:
                 raise self._error
-            if self._parts is None and self._snapshots is not None and self._needs_snapshot():
+            if self._parts is None and self._needs_snapshot():
                 probe("controller.session.sent_snapshot")
                 snapshot = await self._snapshots()
                 self._parts = parts_of(snapshot)
@@ -230,24 +228,13 @@ class SessionFeed:
         is_behind = self._position != self._tail.last_index or self._position_term != self._tail.last_term
         if not is_behind and state == self._state_sent and self._sequence == self._sequence_sent:
             return None
-        entries: list[TailEntry] = []
-        snapshot: MetadataImage | None = None
         part = self._take_part()
-        if part is not None:
-            pass
-        elif is_behind and self._tail.can_continue(self._position, self._position_term):
-            entries = self._tail.after(self._position)
-        elif is_behind:
-            probe("controller.session.sent_snapshot")
-            snapshot = image
-        if snapshot is not None:
-            self._position, self._position_term = snapshot.offset, snapshot.term
-        elif entries:
+        entries = self._tail.after(self._position) if part is None and is_behind else []
+        if entries:
             self._position, self._position_term = entries[-1].index, entries[-1].term
         self._state_sent, self._sequence_sent = state, self._sequence
         return SessionUpdate(
             entries=entries,
-            snapshot=snapshot,
             part=part,
             is_fenced=is_fenced,
             may_shut_down=may_shut_down,

@@ -152,6 +152,4 @@ class PeerWatch:
             link.is_probing = False
         if response.node_id == node_id:
             link.failing_since_ms, link.is_refused, link.has_responded = None, False, True
-            if not response.HasField("report"):  # an older release
-                response.report.node_id, response.report.has_controller = node_id, response.has_controller
             self._add(response.report)

@@ -80,8 +80,8 @@ class ClockComparison:
         responded = await together(*(partial(self._read, peer, timeout_ms, readings) for peer in self._peers()))
         now_ms, before_ms = clock.monotonic_ms(), clock.time.offset_ms
         own = Reading(self._machine_name, clock.machine.now_ms() - now_ms)
-        old_count = responded.count(True) - len(readings)
-        clock.time.compare(now_ms, own, readings, silent_count=responded.count(False), old_count=old_count)
+        clockless_count = responded.count(True) - len(readings)
+        clock.time.compare(now_ms, own, readings, silent_count=responded.count(False), clockless_count=clockless_count)
         self._next_ms = now_ms + COMPARE_INTERVAL_MS
         self._report(clock.time.offset_ms - before_ms)
 

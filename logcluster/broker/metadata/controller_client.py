@@ -18,7 +18,6 @@ from logcluster.model.backoff import Backoff
 from logcluster.model.errors import (
     BrokerNotAvailable,
     Disconnected,
-    InvalidConfig,
     LogClusterError,
     NotController,
     Overloaded,
@@ -303,7 +302,6 @@ class ControllerClient:
         """Register a broker process; returns its broker epoch. Sent again freely: the incarnation id makes it one.
 
         Raises:
-            InvalidConfig: the controller has registered a gateway as an ordinary broker.
             LogClusterError: as `call`.
         """
 
@@ -312,11 +310,6 @@ class ControllerClient:
             return await stub.RegisterBroker(request, timeout=timeout)
 
         response = await self.call(send, timeout_ms=timeout_ms, retry_unknown=True)
-        if request.gateway and not response.gateway:
-            raise InvalidConfig(
-                "node.gateway is set, but the active controller runs a version without gateways",
-                hint=f"run `logcluster broker unregister {request.broker_id}`, and upgrade the other nodes first",
-            )
         if response.clean_restart:
             self.on_clean_restart()
         return response.broker_epoch

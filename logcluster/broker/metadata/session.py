@@ -120,8 +120,8 @@ class BrokerLifecycle:
         """What the partitions take that are led here, by topic prefix; every heartbeat carries it."""
         self.waiting_use: Callable[[], Mapping[str, int]] = dict
         """Returns the storage used by the scheduled and prepared records that this broker coordinates."""
-        self.torn_logs: Callable[[], Mapping[TopicIdPartition, int]] = dict
-        """Returns the end offsets of the torn logs. It must be set before the first heartbeat."""
+        self.torn_logs: Callable[[], Iterable[TopicIdPartition]] = tuple
+        """Returns the torn logs. It must be set before the first heartbeat."""
         self.has_unverified_logs: Callable[[], bool] = bool
         """Whether some replica has not been in sync since an unclean start. It must be set like `torn_logs`."""
         self.replica_reports: Callable[[bool], Mapping[TopicIdPartition, ReplicaReport]] = lambda is_first: {}
@@ -440,8 +440,7 @@ class BrokerLifecycle:
                     for key, leader_epoch in self._failed_replicas().items()
                 ],
                 torn_logs=[
-                    controller_pb2.TornLog(topic_id=key.topic_id, partition=key.partition, end_offset=end_offset)
-                    for key, end_offset in self.torn_logs().items()
+                    controller_pb2.TornLog(topic_id=key.topic_id, partition=key.partition) for key in self.torn_logs()
                 ],
                 has_unverified_logs=self.has_unverified_logs(),
                 replica_reports=reports_to_pb(self.replica_reports(self._sequence == first_sequence)),
@@ -449,7 +448,7 @@ class BrokerLifecycle:
                 disk_full=self._is_disk_full(),
                 storage_use=_storage_use(self.storage_use()),
                 waiting_use=_storage_use(self.waiting_use()),
-                takes_snapshot_parts=True,
+                takes_snapshot_parts=True,  # or a controller of 0.14.0 would send a snapshot as one message
                 demands_proof_of_nodes=self._identity.demands_proof_of_nodes,
                 lacks_object_store=self._identity.lacks_object_store,
                 machine=self._identity.machine,

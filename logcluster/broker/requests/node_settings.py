@@ -121,8 +121,6 @@ class NodeSettingRequests:
         try:
             response = await stub.DescribeSettings(request, timeout=PEER_TIMEOUT_MS / 1000)
         except grpc.aio.AioRpcError as failure:
-            if failure.code() is grpc.StatusCode.UNIMPLEMENTED:
-                return pb.NodeSettings(node_id=node_id, error="its version does not support dynamic settings")
             return pb.NodeSettings(node_id=node_id, error=error_from_rpc(failure).message)
         absent = pb.NodeSettings(node_id=node_id, error=f"another node listens at {address}")
         return next((node for node in response.nodes if node.node_id == node_id), absent)

@@ -152,7 +152,7 @@ class Repairs:
         return peer_obstacle(registration, self._replicas.broker_id, intact)
 
     async def _ask_peers(self, key: TopicIdPartition) -> dict[int, bool | None]:
-        """Return the responses of the other in-sync replicas. Brokers of older versions do not respond."""
+        """Return the responses of the other in-sync replicas."""
         image = self._replicas.image
         registration = image.partition(key.topic_id, key.partition)
         assert registration is not None

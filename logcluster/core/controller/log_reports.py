@@ -12,7 +12,6 @@ from dataclasses import dataclass
 
 from logcluster.core.controller.requests import Heartbeat
 from logcluster.core.controller.state import PartitionKey
-from logcluster.core.metadata.feature_levels import UNCLEAN_EPOCH_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.log_comparison import best_copies, common_end
@@ -43,18 +42,14 @@ class LogReports:
         """Brokers whose logs count as unverified unless a report says otherwise."""
         self._returning: set[int] = set()
         """Brokers that are about to become active."""
-        self._old_torn: dict[int, Set[PartitionKey]] = {}
-        """The torn logs of each broker that is too old to send reports."""
         self._entries: dict[PartitionKey, dict[int, _Entry]] = {}
         self._reported: dict[int, set[PartitionKey]] = {}
         self._wait_ms = wait_ms
         self._now_ms = 0
-        self._feature_level = 0
 
     def note(self, heartbeat: Heartbeat, image: MetadataImage, *, now_ms: int) -> bool:
         """Record the reports in a heartbeat. Returns whether logs that it does not name have become verified."""
         broker_id, self._now_ms = heartbeat.broker_id, now_ms
-        self._feature_level = image.feature_level
         has_gained_trust = broker_id in self._doubted and not heartbeat.has_unverified_logs
         self._doubted.discard(broker_id)
         if heartbeat.has_unverified_logs:
@@ -62,16 +57,12 @@ class LogReports:
         self._returning.discard(broker_id)
         if image.brokers[broker_id].is_fenced and not heartbeat.log_directory_failed:
             self._returning.add(broker_id)
-        torn_before = self._old_torn.pop(broker_id, frozenset())
-        if heartbeat.has_unverified_logs is None:
-            self._old_torn[broker_id] = heartbeat.torn_logs.keys()
-        is_withdrawn = not torn_before <= heartbeat.torn_logs.keys()
         reports = reports_in(heartbeat, image)
-        if is_withdrawn or not reports:
-            self._drop_reports(broker_id)
+        if not reports:
+            self.forget(broker_id)
         for partition, report in reports:
             self._enter(heartbeat, partition, report)
-        return has_gained_trust or is_withdrawn
+        return has_gained_trust
 
     def _enter(self, heartbeat: Heartbeat, partition: PartitionRegistration, report: ReplicaReport) -> None:
         broker_id, key = heartbeat.broker_id, (partition.topic_id, partition.partition)
@@ -81,9 +72,7 @@ class LogReports:
             age = report.partition_leader_epoch - before.report.partition_leader_epoch
             since_ms = before.since_ms if age == 0 else since_ms
             disputes = disputes or (before.disputes and age <= 1 and partition.leader_id is None)
-        entries[broker_id] = _Entry(
-            report, since_ms, disputes, key in heartbeat.torn_logs and broker_id not in self._old_torn
-        )
+        entries[broker_id] = _Entry(report, since_ms, disputes, key in heartbeat.torn_logs)
         self._reported.setdefault(broker_id, set()).add(key)
 
     def expect(self, broker_id: int) -> None:
@@ -92,11 +81,7 @@ class LogReports:
         self._returning.add(broker_id)
 
     def forget(self, broker_id: int) -> None:
-        """Drop the reports of a process that has been replaced or unregistered."""
-        self._old_torn.pop(broker_id, None)
-        self._drop_reports(broker_id)
-
-    def _drop_reports(self, broker_id: int) -> None:
+        """Drop the reports of a broker, for example because its process has been replaced."""
         for key in self._reported.pop(broker_id, ()):
             del self._entries[key][broker_id]
             if not self._entries[key]:
@@ -130,8 +115,8 @@ class LogReports:
     ) -> int | None:
         """Return the replica that should lead, or None if no eligible one is active or the election must wait.
 
-        From feature level 4 on, the wait for an absent replica ends only when `min_in_sync` others have reported. Fewer
-        could commit nothing, so their election would risk the absent replica's records only to serve reads.
+        The wait for an absent replica ends only when `min_in_sync` others have reported. Fewer could commit
+        nothing, so their election would risk the absent replica's records only to serve reads.
         """
         candidates = [member for member in eligible if member in active]
         if not candidates or len(partition.replicas) == 1:
@@ -145,7 +130,7 @@ class LogReports:
         logs = {member: entry.report for member, entry in entries.items()}
         if not self.is_disputed(partition):
             for member in candidates:
-                if logs[member].is_verified if member in logs else self._is_trusted(member, key):
+                if logs[member].is_verified if member in logs else member not in self._doubted:
                     return member
         best = _best(partition, eligible, {member: log for member, log in logs.items() if member in active})
         if not may_wait:
@@ -154,14 +139,14 @@ class LogReports:
             waited_ms = self._now_ms - min(entries[member].since_ms for member in candidates if member in entries)
             if waited_ms < self._wait_ms:
                 present = (member for member in partition.replicas if member in active or member in self._returning)
-                awaited = {*eligible, *(member for member in present if member not in self._old_torn)}
+                awaited = {*eligible, *present}
                 if all(member in entries and entries[member].is_torn for member in eligible):
                     # A replica that was fenced just before the others may have the only intact log.
                     awaited.update(partition.replicas)
                 overall = _best(partition, eligible, logs)  # its broker may have failed again
                 is_decided = awaited <= logs.keys() and overall is not None and _holds(logs[best], logs[overall])
             else:
-                has_enough = len(logs.keys() & active) >= min_in_sync or self._feature_level < UNCLEAN_EPOCH_LEVEL
+                has_enough = len(logs.keys() & active) >= min_in_sync
                 is_decided = all(member in logs for member in candidates) and (
                     len(candidates) == len(eligible)
                     or (has_enough and not _is_contradicted(partition, logs[best], logs))
@@ -172,22 +157,14 @@ class LogReports:
         probe("controller.election.torn_log_waits")
         return None
 
-    def _is_trusted(self, broker_id: int, key: PartitionKey) -> bool:
-        return broker_id not in self._doubted and key not in self._old_torn.get(broker_id, ())
-
 
 def reports_in(heartbeat: Heartbeat, image: MetadataImage) -> list[tuple[PartitionRegistration, ReplicaReport]]:
-    """The reports about current leader epochs. An older broker reports only the length of its torn logs."""
+    """The reports about current leader epochs."""
     found = []
-    is_old = heartbeat.has_unverified_logs is None
-    for key in heartbeat.torn_logs if is_old else heartbeat.replica_reports:
+    for key, report in heartbeat.replica_reports.items():
         partition = image.partition(*key)
         if partition is None or heartbeat.broker_id not in partition.replicas:
             continue
-        if is_old:
-            report = ReplicaReport(partition_leader_epoch=partition.leader_epoch, end_offset=heartbeat.torn_logs[key])
-        else:
-            report = heartbeat.replica_reports[key]
         if report.partition_leader_epoch == partition.leader_epoch:
             found.append((partition, report))
     return found

@@ -5,7 +5,7 @@ The error of one item is returned in that item's result. `Controller.handle` rai
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from enum import Enum
 
@@ -76,10 +76,9 @@ class Heartbeat:
     want_shutdown: bool = False
     log_directory_failed: bool = False
     failed_replicas: tuple[FailedReplica, ...] = ()
-    torn_logs: Mapping[tuple[TopicId, int], int] = field(default_factory=dict)
-    """The end offsets of the broker's torn logs, by topic ID and partition."""
-    has_unverified_logs: bool | None = None
-    """None if the broker is too old to send `replica_reports`."""
+    torn_logs: Set[tuple[TopicId, int]] = frozenset()
+    """The broker's torn logs, by topic ID and partition."""
+    has_unverified_logs: bool = False
     replica_reports: Mapping[tuple[TopicId, int], ReplicaReport] = field(default_factory=dict)
     """Some of the logs that the broker has to report; see `log_reports`."""
     feature_level_max: int = FEATURE_LEVEL_MAX

@@ -17,7 +17,6 @@ class Coverage:
     """The partitions of a coordinator's topic that one broker's list covers.
 
     Attributes:
-        topic: empty if the broker's version reports only `loading`.
         partition_count: 0 if the topic does not exist.
         loading: partitions that the broker leads, but cannot list yet.
         offline: partitions without a leader, according to the broker's metadata.
@@ -45,7 +44,7 @@ def check_complete(coverages: Collection[Coverage], *, what: str, allow_partial:
         raise CoordinatorLoadInProgress(f"cannot list all {what}: new coordinators are loading {loading} partitions")
     if not coverages and not allow_partial:
         raise CoordinatorNotAvailable(f"cannot list all {what}: no broker is active")
-    if not coverages or not all(one.topic for one in coverages):
+    if not coverages:
         return
     newest = max(coverages, key=lambda one: one.partition_count)
     missing = set(range(newest.partition_count)).difference(*(one.listed for one in coverages))

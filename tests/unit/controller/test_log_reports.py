@@ -6,7 +6,6 @@ from support.core.controller_bench import Bench
 from logcluster.core.controller.requests import ElectLeaders
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.image_records import image_records
-from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import ElectionNotNeeded
 from logcluster.model.replica_reports import ReplicaReport
 from logcluster.wire.records import record_from_pb, record_to_pb
@@ -14,9 +13,8 @@ from logcluster.wire.records import record_from_pb, record_to_pb
 WAIT_MS = 1_000
 
 
-def cluster(level=4):
+def cluster():
     bench = Bench(3, torn_log_wait_ms=WAIT_MS)
-    bench.do_records([FeatureLevelRecord(feature_level=level)])
     bench.topic()
     return bench
 
@@ -37,12 +35,12 @@ def report(bench, broker_id, end_offset, epochs=((0, 0),), *, age=0, is_torn=Fal
         partition_leader_epoch=part.leader_epoch - age, end_offset=end_offset, leader_epochs=epochs, **facts
     )
     key = part.topic_id, 0
-    torn_logs = {key: end_offset} if is_torn else {}
+    torn_logs = {key} if is_torn else set()
     bench.beat(broker_id, has_unverified_logs=True, replica_reports={key: log}, torn_logs=torn_logs)
 
 
 def comes_back(bench, broker_id, *log, **facts):
-    bench.register(broker_id, incarnation=b"b", feature_level_max=4)
+    bench.register(broker_id, incarnation=b"b")
     report(bench, broker_id, *log, **facts)
 
 
@@ -102,7 +100,7 @@ def test_one_torn_log_delays_no_election(down):
 
 
 def test_an_active_replica_is_awaited(down):
-    down.register(2, incarnation=b"b", feature_level_max=4)
+    down.register(2, incarnation=b"b")
     down.beat(2, has_unverified_logs=True)
     comes_back(down, 0, 5)
     comes_back(down, 1, 5)
@@ -130,7 +128,7 @@ def test_a_replica_that_could_commit_nothing_alone_waits_for_the_intact_one(down
     comes_back(down, 0, 3)
     down.now_ms += 100 * WAIT_MS
     report(down, 0, 3)
-    down.register(1, incarnation=b"b", feature_level_max=4)
+    down.register(1, incarnation=b"b")
     down.beat(1, has_unverified_logs=True)  # its first reports are about other partitions
     report(down, 0, 3)
     assert down.part().leader_id is None
@@ -162,9 +160,8 @@ def test_another_replica_deposes_the_leader_only_if_it_holds_its_whole_log(holds
     assert bench.part().leader_id == leader_id
 
 
-@pytest.mark.parametrize(("level", "unclean_epoch"), [(3, 0), (4, 1)])
-def test_an_unclean_election_settles_a_dispute_and_is_remembered(level, unclean_epoch):
-    bench = cluster(level)
+def test_an_unclean_election_settles_a_dispute_and_is_remembered():
+    bench = cluster()
     bench.alter((0, 2))
     election = ElectLeaders(partitions=(("t", 0),), unclean=True)
     assert isinstance(bench.do(election)[0].error, ElectionNotNeeded)
@@ -174,7 +171,7 @@ def test_an_unclean_election_settles_a_dispute_and_is_remembered(level, unclean_
     bench.crash(0)
     snapshot = [record_from_pb(record_to_pb(record)) for record in image_records(bench.image)]
     restored, _ = EMPTY.apply(snapshot, offset=bench.index, term=1)
-    assert restored.partition(bench.part().topic_id, 0).history_epoch == unclean_epoch
+    assert restored.partition(bench.part().topic_id, 0).history_epoch == 1
 
 
 def test_the_last_known_leader_waits_for_a_replica_that_is_registering():

@@ -4,6 +4,7 @@ import pytest
 from support.core.controller_bench import Bench
 
 from logcluster.core.controller.requests import AlterTopicConfig, ElectLeaders
+from logcluster.model.replica_reports import ReplicaReport
 
 WAIT_MS = 1_000
 
@@ -19,7 +20,18 @@ def after_power_loss(**config):
 
 
 def report(bench, broker_id, end_offset, partition=0):
-    bench.beat(broker_id, torn_logs={(bench.part().topic_id, partition): end_offset})
+    """Report one log as torn, and the other as verified."""
+    logs = {
+        (part.topic_id, part.partition): ReplicaReport(
+            partition_leader_epoch=part.leader_epoch,
+            end_offset=end_offset,
+            leader_epochs=((0, 0),),
+            is_verified=part.partition != partition,
+        )
+        for part in (bench.part(index=0), bench.part(index=1))
+    }
+    torn_logs = {(bench.part().topic_id, partition)}
+    bench.beat(broker_id, has_unverified_logs=True, replica_reports=logs, torn_logs=torn_logs)
 
 
 def return_torn(bench, broker_id, end_offset, incarnation=b"b"):
@@ -56,42 +68,60 @@ def test_a_longer_log_is_awaited_after_its_broker_fails_again(waiting):
     assert waiting.part().leader_id is None
 
 
-def test_the_wait_is_limited(waiting):
-    waiting.now_ms += WAIT_MS - 1
-    report(waiting, 0, 5)
-    assert waiting.part().leader_id is None
-    waiting.now_ms += 1
-    report(waiting, 0, 5)
-    assert waiting.part().leader_id == 0
+@pytest.fixture
+def with_third():
+    """Broker 0 waits for the eligible broker 1, and could commit with broker 2, whose log is shorter."""
+    bench = Bench(3, torn_log_wait_ms=WAIT_MS)
+    bench.topic(assignments=((0, 1, 2), (0, 1, 2)))
+    for broker_id in (2, 0, 1):
+        bench.crash(broker_id)
+    return_torn(bench, 2, 3)
+    return_torn(bench, 0, 5)
+    return bench
 
 
-def test_time_with_a_leader_does_not_count_as_waiting(waiting):
-    waiting.restart(1)
-    waiting.now_ms += WAIT_MS
-    report(waiting, 0, 5)
-    waiting.crash(1)
-    report(waiting, 0, 5)
-    assert waiting.part().leader_id is None
-    waiting.now_ms += WAIT_MS
-    report(waiting, 0, 5)
-    assert waiting.part().leader_id == 0
+def test_the_wait_is_limited(with_third):
+    with_third.now_ms += WAIT_MS - 1
+    report(with_third, 0, 5)
+    assert with_third.part().leader_id is None
+    with_third.now_ms += 1
+    report(with_third, 0, 5)
+    assert with_third.part().leader_id == 0
 
 
-def test_a_new_process_waits_anew(waiting):
-    waiting.crash(0)
-    waiting.now_ms += WAIT_MS
-    return_torn(waiting, 0, 5, incarnation=b"c")
-    assert waiting.part().leader_id is None
+def test_time_with_a_leader_does_not_count_as_waiting(with_third):
+    with_third.restart(1)
+    with_third.now_ms += WAIT_MS
+    report(with_third, 0, 5)
+    with_third.crash(1)
+    report(with_third, 2, 3)
+    report(with_third, 0, 5)
+    assert with_third.part().leader_id is None
+    with_third.now_ms += WAIT_MS
+    report(with_third, 0, 5)
+    assert with_third.part().leader_id == 0
 
 
-def test_a_replaced_disk_is_not_awaited(waiting):
+def test_a_new_process_waits_anew(with_third):
+    with_third.crash(0)
+    with_third.now_ms += WAIT_MS
+    report(with_third, 2, 3)
+    return_torn(with_third, 0, 5, incarnation=b"c")
+    assert with_third.part().leader_id is None
+    with_third.now_ms += WAIT_MS
+    report(with_third, 0, 5)
+    assert with_third.part().leader_id == 0
+
+
+def test_a_replaced_disk_is_not_awaited_beyond_the_limit(waiting):
     waiting.register(1, incarnation=b"b", directory=b"new")
+    waiting.now_ms += WAIT_MS
+    report(waiting, 0, 5)
     assert waiting.part().leader_id == 0
 
 
-@pytest.mark.parametrize("partition", [None, 1])
-def test_a_withdrawn_report_ends_the_wait(waiting, partition):
-    waiting.beat(0, torn_logs={} if partition is None else {(waiting.part().topic_id, partition): 1})
+def test_a_withdrawn_report_ends_the_wait(waiting):
+    waiting.beat(0)
     assert waiting.part().leader_id == 0
 
 

@@ -17,7 +17,6 @@ def covering(*listed, partition_count=3, **others):
     [
         pytest.param([covering(0, 1), covering(1, 2)], id="a partition in two lists"),
         pytest.param([covering(partition_count=0)], id="no topic yet"),
-        pytest.param([covering(0), Coverage()], id="an older broker may have listed the rest"),
     ],
 )
 def test_complete_lists_are_accepted(coverages):
@@ -37,9 +36,9 @@ def test_an_offline_partition_may_be_missing_only_from_a_partial_list():
         check_complete(coverages, what="groups")
 
 
-def test_a_partition_that_an_older_broker_loads_is_awaited():
+def test_a_partition_that_is_loading_is_awaited():
     with pytest.raises(CoordinatorLoadInProgress):
-        check_complete([covering(0, 1), Coverage(loading=(2,))], what="groups", allow_partial=True)
+        check_complete([covering(0, 1), covering(loading=(2,))], what="groups", allow_partial=True)
 
 
 def test_a_cluster_without_active_brokers_is_not_empty():

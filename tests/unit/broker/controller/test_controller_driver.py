@@ -28,7 +28,7 @@ from logcluster.model.errors import (
     UnsupportedVersion,
 )
 from logcluster.wire.gen.logcluster.internal.v1.records_pb2 import MetadataBatch
-from logcluster.wire.records import decode_batch, encode_batch
+from logcluster.wire.records import decode_batch, encode_batch, snapshot_from_pb
 
 
 async def test_a_node_that_does_not_lead_names_who_does():
@@ -146,7 +146,8 @@ async def test_a_broker_beyond_the_tail_or_of_another_history_gets_a_snapshot():
     broker_epoch = world.driver.committed.brokers[1].broker_epoch
     feed = world.driver.open_session(world.beat(1, broker_epoch), metadata_term=99)
     update = await feed.next_update()
-    assert update.snapshot == world.driver.committed
+    part = update.part
+    assert snapshot_from_pb(part.snapshot, offset=part.index, term=part.term) == world.driver.committed
     assert update.entries == []
 
 

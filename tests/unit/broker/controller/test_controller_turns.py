@@ -178,7 +178,7 @@ async def test_a_large_snapshot_is_written_in_many_turns_while_entries_come(work
 def session(world, broker_id, *, offset=0):
     epoch = world.driver.committed.brokers[broker_id].broker_epoch
     heartbeat = Heartbeat(broker_id=broker_id, broker_epoch=epoch, metadata_offset=offset)
-    return world.driver.open_session(heartbeat, metadata_term=9, takes_snapshot_parts=True)
+    return world.driver.open_session(heartbeat, metadata_term=9)
 
 
 async def receive(feed, loader):
@@ -249,6 +249,6 @@ async def test_a_broker_without_metadata_does_not_replay_a_long_log(monkeypatch,
     monkeypatch.setattr("logcluster.broker.controller.sessions.FULL_REPLAY_BYTES_MAX", limit_bytes)
     world = await cluster()
     heartbeat = Heartbeat(broker_id=1, broker_epoch=world.driver.committed.brokers[1].broker_epoch, metadata_offset=0)
-    update = await world.driver.open_session(heartbeat, metadata_term=0, takes_snapshot_parts=True).next_update()
+    update = await world.driver.open_session(heartbeat, metadata_term=0).next_update()
     assert (update.part is not None, bool(update.entries)) == (gets_snapshot, not gets_snapshot)
     await world.driver.__aexit__()

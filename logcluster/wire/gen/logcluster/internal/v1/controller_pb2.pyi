@@ -286,7 +286,7 @@ class RegisterBrokerResponse(_message.Message):
     CLEAN_RESTART_FIELD_NUMBER: _builtins.int
     broker_epoch: _builtins.int
     gateway: _builtins.bool
-    """Confirms `gateway` in the request, which older releases ignore."""
+    """Echoes the request. A gateway of 0.14.0 stops without it."""
     clean_restart: _builtins.bool
     """True if `previous_broker_epoch` is that of the previous registration, so that the disk is current."""
     def __init__(
@@ -412,7 +412,7 @@ class BrokerSessionRequest(_message.Message):
     user topics where possible.
     """
     takes_snapshot_parts: _builtins.bool
-    """True if the broker accepts a snapshot in several parts."""
+    """Always true. Without it, a controller of 0.14.0 sends a snapshot as one message."""
     demands_proof_of_nodes: _builtins.bool
     """As in the registration."""
     machine: _builtins.str
@@ -420,7 +420,9 @@ class BrokerSessionRequest(_message.Message):
     lacks_object_store: _builtins.bool
     """True if the broker's setting tiering.url is empty."""
     has_unverified_logs: _builtins.bool
-    """True if some replica has not been in sync since an unclean start. Older releases omit it."""
+    """True if some replica has not been in sync since an unclean start. Always set: a controller of
+    0.14.0 ignores `replica_reports` without it.
+    """
     padding: _builtins.bytes
     """In the first message of a session, so that a path which drops large packets does not get the
     broker unfenced on every new connection. The first response is then padded too.
@@ -447,9 +449,7 @@ class BrokerSessionRequest(_message.Message):
 
     @_builtins.property
     def torn_logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___TornLog]:
-        """Logs from which recovery truncated a torn write, until their replica is in sync again.
-        Only controllers that do not know `replica_reports` use it.
-        """
+        """Logs from which recovery truncated a torn write, until their replica is in sync again."""
 
     @_builtins.property
     def replica_reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaReport]:
@@ -550,20 +550,17 @@ class TornLog(_message.Message):
 
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     PARTITION_FIELD_NUMBER: _builtins.int
-    END_OFFSET_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
-    end_offset: _builtins.int
     def __init__(
         self,
         *,
         topic_id: _builtins.bytes = ...,
         partition: _builtins.int = ...,
-        end_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
