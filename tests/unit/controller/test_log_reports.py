@@ -16,6 +16,8 @@ WAIT_MS = 1_000
 def cluster():
     bench = Bench(3, torn_log_wait_ms=WAIT_MS)
     bench.topic()
+    for broker_id in range(3):
+        bench.beat(broker_id)  # until its first heartbeat as an active broker, it counts as returning
     return bench
 
 
