@@ -11,7 +11,7 @@ from functools import partial
 from typing import Final
 
 from logcluster.sim.scenarios.scenario import Scenario
-from logcluster.sim.scenarios.stage import Stage, StageOptions
+from logcluster.sim.scenarios.stage import SHORT_WAITS, Stage, StageOptions
 
 
 async def _all_lose_power(stage: Stage) -> None:
@@ -59,10 +59,10 @@ async def _sync_fails(stage: Stage, *, path: str) -> None:
 
 
 async def _power_lost_while_eligible(stage: Stage) -> None:
-    leader, follower = stage.others(stage.controller())
-    await stage.create_topic("orders", [leader, follower], flush_mode="async")
+    leader, follower, laggard, _ = stage.others(stage.controller())
+    await stage.create_topic("orders", [leader, follower, laggard], flush_mode="async")
     writer = await stage.writer()
-    await stage.send(writer, "orders")
+    await stage.leave_behind(writer, "orders", laggard)
     stage.slow_disk(follower, 200)
     await stage.acked(writer.send_many("orders", 20))
     stage.cut(leader, follower)
@@ -93,7 +93,7 @@ SCENARIOS: Final = (
         ablation="fsync-before-ack",
         expected=frozenset({"lost-write"}),
         play=_one_power_failure,
-        options=StageOptions().trusting(),
+        options=StageOptions(settings=SHORT_WAITS),
     ),
     Scenario(
         name="failed-fsync",
@@ -125,6 +125,6 @@ SCENARIOS: Final = (
         ablation="unclean-restart-detection",
         expected=frozenset({"lost-write"}),
         play=_power_lost_while_eligible,
-        options=StageOptions().trusting(),
+        options=StageOptions(brokers=5, settings=SHORT_WAITS),
     ),
 )

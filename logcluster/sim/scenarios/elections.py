@@ -188,9 +188,9 @@ SCENARIOS: Final = (
         source="KIP-858; Jepsen on TigerBeetle 0.16.11 (a replica whose data is lost)",
         safeguard="a replica whose disk was replaced is treated as empty, regardless of what its broker had before",
         ablation="lost-disk-detection",
-        expected=frozenset({"lost-write"}),
+        expected=frozenset({"unsafe-election"}),
         play=_disk_replaced,
-        options=StageOptions(brokers=5).trusting(),  # the quorum outlasts the loss of both replicas
+        options=StageOptions(brokers=5),  # the quorum outlasts the loss of both replicas
     ),
     Scenario(
         name="unclean-election",

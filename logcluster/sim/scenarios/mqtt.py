@@ -9,7 +9,6 @@ from typing import Final
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.check.mqtt_book import Content
 from logcluster.client.client import Client
-from logcluster.core.metadata.feature_levels import MQTT_FENCING_LEVEL
 from logcluster.core.mqtt.forwarding import Forwarding
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.node.mqtt_sessions import MqttSessions
@@ -64,7 +63,6 @@ def _publish(topic: bytes, payload: bytes, qos: int) -> bytes:
 
 async def _shard_leader(stage: Stage) -> int:
     """Create a log with one partition on each node, and the only shard. Returns the leader of the shard."""
-    await stage.wait_until(lambda: stage.image.feature_level >= MQTT_FENCING_LEVEL, "the feature level is raised")
     await stage.ask(lambda client: client.admin.create_topic(LOG_TOPIC, assignments=[[0], [1], [2]]))
     await _Connection(stage, "first").open(0)
     leader = stage.leader_of(MQTT_SESSIONS_TOPIC)

@@ -193,8 +193,8 @@ SCENARIOS: Final = (
         source="Raft paper §8; Kafka's QuorumController",
         safeguard="the controller responds only after its decision is committed",
         ablation="commit-before-answer",
-        expected=frozenset({"lost-write"}),
+        expected=frozenset({"committed-record-lost"}),
         play=_answered_before_committed,
-        options=StageOptions(settings={"broker.replica_lag_time_max_ms": 200}).trusting(),
+        options=StageOptions(settings={"broker.replica_lag_time_max_ms": 200}),
     ),
 )

@@ -11,7 +11,6 @@ from typing import Final
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.apps.standby import ClusterSource, follow, promote
 from logcluster.client.client import Client
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import BackupRefused, StandbyDiverged
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
@@ -33,10 +32,6 @@ async def _two_clusters(stage: Stage) -> AsyncIterator[tuple[Client, Client]]:
     world = stage.world
     other = World(world.seed, replace(world.options, cluster_id="west", node_prefix="west"), beside=world)
     await other.start()
-    nodes = [machine.node for one in (world, other) for machine in one.nodes.values() if machine.node is not None]
-    await stage.wait_until(
-        lambda: all(node.loader.image.feature_level == FEATURE_LEVEL_MAX for node in nodes), "both are upgraded"
-    )
     async with world.connect(world.driver) as east, other.connect(world.driver) as west:
         yield east, west
 

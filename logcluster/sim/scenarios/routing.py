@@ -7,7 +7,6 @@ from typing import Any, Final, TypeVar
 
 from logcluster.broker.relay.ports import ConsumerOptions
 from logcluster.core.amqp.messages import Publication
-from logcluster.core.metadata.feature_levels import CATALOG_LEVEL
 from logcluster.model.errors import LogClusterError
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Binding, NamedQueue
 from logcluster.model.routing.messages import Delivered
@@ -34,9 +33,8 @@ class _Client:
         self._machine = stage.machine(node_id)
 
     async def open(self) -> _Client:
-        stage, node = self._stage, self._machine.node
+        node = self._machine.node
         assert node is not None
-        await stage.wait_until(lambda: stage.image.feature_level >= CATALOG_LEVEL, "the feature level is raised")
         requests = node.components.require(Routing).requests
         self.session = await self.run(requests.open(CALLER, DEFAULT_VIRTUAL_HOST, Unlisted()))
         return self

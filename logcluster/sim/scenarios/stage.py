@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
 
 from logcluster.broker.replication.partition import Partition
@@ -18,7 +18,7 @@ from logcluster.check.history import Recorder
 from logcluster.client.client import Client
 from logcluster.client.offsets import Isolation
 from logcluster.client.records import Point
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, UNCLEAN_EPOCH_LEVEL
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.node import Node
@@ -54,6 +54,10 @@ class OffScript(SimulationError):
     """The cluster did not reach the state that the script requires."""
 
 
+SHORT_WAITS: Final = {"broker.torn_log_wait_ms": 1, "broker.replica_lag_time_max_ms": 1_000}
+"""Settings that shorten the waits for an absent replica, in an election and in the ISR."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StageOptions:
     """The options of a scenario's cluster.
@@ -73,11 +77,6 @@ class StageOptions:
     work_factor: float = 0.0
     serves_kafka: bool = False
     serves_mqtt: bool = False
-
-    def trusting(self) -> StageOptions:
-        """These options without the wait for other logs and the refusal to truncate, which hide earlier safeguards."""
-        settings = {**self.settings, "broker.torn_log_wait_ms": 1}
-        return replace(self, settings=settings, feature_level_max=UNCLEAN_EPOCH_LEVEL - 1)
 
 
 class Stage:
@@ -494,6 +493,13 @@ class Stage:
         """Cut a node off all others, though not off the clients."""
         for other in self.others(node):
             self.cut(node, other)
+
+    async def leave_behind(self, writer: Writer, topic: str, node: int) -> None:
+        """Cut a follower off from the other replicas. It stays active, so elections count its report."""
+        for other in set(self.partition(topic).replicas) - {node}:
+            self.cut(other, node)
+        await self.send(writer, topic)
+        await self.wait_until(lambda: node not in self.in_sync(topic), f"node-{node} has left the ISR")
 
     def heal(self) -> None:
         """Let everything through again, at full speed."""

@@ -14,7 +14,7 @@ from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.faults.disk_map import DiskMap
 from logcluster.sim.retention import wait_for_retention
 from logcluster.sim.scenarios.scenario import Scenario
-from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
+from logcluster.sim.scenarios.stage import SHORT_WAITS, OffScript, Stage, StageOptions
 from logcluster.storage.checkpoints import LEADER_EPOCHS_FILE, is_marked_torn
 from logcluster.storage.recovery import LogRecovery
 
@@ -46,9 +46,10 @@ def flip_a_bit(stage: Stage, node: int, topic: str, *, record: int) -> bytes:
 
 
 async def _rot_in_the_middle(stage: Stage) -> None:
-    leader, follower = stage.others(stage.controller())
-    await stage.create_topic("orders", [leader, follower])
+    leader, follower, laggard, _ = stage.others(stage.controller())
+    await stage.create_topic("orders", [leader, follower, laggard])
     writer = await stage.writer(compression="none")
+    await stage.leave_behind(writer, "orders", laggard)
     await stage.send(writer, "orders", 10, size_bytes=RECORD_SIZE_BYTES)
     stage.crash(leader)
     await stage.wait_until(lambda: stage.leader_of("orders") == follower, "the follower is the leader")
@@ -218,7 +219,7 @@ SCENARIOS: Final = (
         ablation="middle-corruption-quarantine",
         expected=frozenset({"lost-write"}),
         play=_rot_in_the_middle,
-        options=StageOptions().trusting(),
+        options=StageOptions(brokers=5, settings=SHORT_WAITS),
     ),
     Scenario(
         name="rot-after-power-loss",

@@ -6,13 +6,16 @@ offset whose epoch is unknown (KIP-279).
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.client.client import Client
 from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import ADMIN, Stage, StageOptions
+
+_ELECTS_AT_ONCE: Final[dict[str, Any]] = {"unclean_leader_election_enable": True}
+"""Otherwise, a replica that returns alone from a crash waits for the other one."""
 
 
 async def _cut_at_high_watermark(stage: Stage) -> None:
@@ -39,7 +42,7 @@ async def _cut_at_high_watermark(stage: Stage) -> None:
 
 async def _epoch_unknown_to_the_leader(stage: Stage) -> None:
     first, second = stage.others(stage.controller())
-    await stage.create_topic("orders", [first, second])
+    await stage.create_topic("orders", [first, second], **_ELECTS_AT_ONCE)
     writer = await stage.writer(acks=1)
     await stage.send(writer, "orders", 3)
     await stage.wait_until(lambda: stage.log_end(second, "orders") == 3, "both replicas have three records")
@@ -58,7 +61,7 @@ async def _epoch_unknown_to_the_leader(stage: Stage) -> None:
 
 async def _same_epoch_again(stage: Stage) -> None:
     leader, follower = stage.others(stage.controller())
-    await stage.create_topic("orders", [leader, follower])
+    await stage.create_topic("orders", [leader, follower], **_ELECTS_AT_ONCE)
     writer = await stage.writer()
     await stage.send(writer, "orders", 5)
     stage.slow_disk(leader, 5_000)
@@ -166,7 +169,6 @@ SCENARIOS: Final = (
         ablation="epoch-in-lookup-reply",
         expected=frozenset({"log-divergence"}),
         play=_epoch_unknown_to_the_leader,
-        options=StageOptions().trusting(),
     ),
     Scenario(
         name="same-epoch-again",
@@ -176,7 +178,6 @@ SCENARIOS: Final = (
         ablation="new-epoch-after-restart",
         expected=frozenset({"log-divergence"}),
         play=_same_epoch_again,
-        options=StageOptions().trusting(),
     ),
     Scenario(
         name="deposed-leader-changes-the-set",
@@ -184,11 +185,9 @@ SCENARIOS: Final = (
         source="KIP-497; Kafka's AlterPartition",
         safeguard="the controller accepts ISR changes only with the current leader epoch and partition epoch",
         ablation="stale-leader-fencing",
-        expected=frozenset({"lost-write"}),
+        expected=frozenset({"committed-record-lost"}),
         play=_deposed_leader_changes_the_set,
-        options=StageOptions(
-            settings={"broker.replica_lag_time_max_ms": 300, "broker.session_timeout_ms": 6_000}
-        ).trusting(),
+        options=StageOptions(settings={"broker.replica_lag_time_max_ms": 300, "broker.session_timeout_ms": 6_000}),
     ),
     Scenario(
         name="late-data-of-deposed-leader",

@@ -11,11 +11,10 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from logcluster.client.client import Client
-from logcluster.model.errors import LogClusterError, UnsupportedVersion
+from logcluster.model.errors import LogClusterError
 from logcluster.model.rights import (
     CONNECTION_CREATION_RATE,
     CONSUMER_BYTE_RATE,
@@ -78,8 +77,7 @@ class QuotaLiftingActor(Actor):
         self._quotas = quotas
 
     async def work(self, client: Client, process: Process) -> None:
-        with suppress(UnsupportedVersion):  # a cluster below the feature level of quotas has none
-            await client.admin.set_quotas(self._quotas)
+        await client.admin.set_quotas(self._quotas)
         self.is_stopping = True
 
 

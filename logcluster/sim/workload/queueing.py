@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final, Literal
 from logcluster.client.client import Client
 from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.queue import Queue
-from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.node.queues import Queues as QueuesComponent
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.clock import EPOCH_MS
@@ -135,12 +134,6 @@ class QueueEnd:
         self._ledger = ledger
         self._options = options
         self._queues = queues
-
-    @property
-    def is_possible(self) -> bool:
-        """Not before every node runs a version that knows queues."""
-        images = [machine.node.loader.image for machine in self._world.nodes.values() if machine.node is not None]
-        return any(image.feature_level >= QUEUES_LEVEL for image in images)
 
     def left(self) -> dict[str, str]:
         """Partitions that are not done, and why."""

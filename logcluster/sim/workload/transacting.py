@@ -17,7 +17,7 @@ from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.producer import Producer
 from logcluster.client.records import ConsumerRecord, RecordAck
 from logcluster.client.transactions.transaction import Transaction
-from logcluster.model.errors import LogClusterError, ProducerFenced, TransactionAborted, UnsupportedVersion
+from logcluster.model.errors import LogClusterError, ProducerFenced, TransactionAborted
 from logcluster.sim.workload.actor import Actor
 from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.options import LinkOptions, TransferOptions
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
 CHAIN: Final = "chain-0"
 AMOUNT_MAX: Final = 100
 ASK_AGAIN_MAX: Final = 3
-UPGRADE_PAUSE_MS: Final = 300
 READ_MS: Final = 100
 HURRIED_RECORDS_MIN: Final = 50
 HURRIED_RECORDS_MAX: Final = 200
@@ -128,9 +127,6 @@ class TransactingActor(Actor):
                 self._voice.ok(start, self._transactional_id)
                 about = {"transactional_id": self._transactional_id, "instance": instance}
                 await self._use(client, producer, process, about)
-        except UnsupportedVersion:
-            await self.rest(process, UPGRADE_PAUSE_MS)  # until every node has been restarted
-            raise
         except LogClusterError as error:
             self._voice.failed(start, error)
             raise

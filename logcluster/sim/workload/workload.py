@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from logcluster.check.exemptions import without_topics
 from logcluster.check.history import Event, Recorder
-from logcluster.core.metadata.feature_levels import CLASSIC_GROUPS_LEVEL, TRANSACTIONS_LEVEL
 from logcluster.model.errors import LogClusterError
 from logcluster.sim.faults.cluster_view import ClusterView
 from logcluster.sim.findings import Finding
@@ -481,17 +480,11 @@ class Workload:
     def _behind(self) -> dict[str, str]:
         """Partitions that the group, or the chain, has not handled to their end."""
         of_group = self._group_ledger.behind() if self.options.members else {}
-        if self.options.kafka is not None and self.options.kafka.members and self._knows(CLASSIC_GROUPS_LEVEL):
+        if self.options.kafka is not None and self.options.kafka.members:
             of_group |= {f"{KAFKA_GROUP}/{key}": detail for key, detail in self._kafka_group_ledger.behind().items()}
-        if self._knows(TRANSACTIONS_LEVEL):
-            for chain in self._chains:
-                of_group |= chain.behind()
+        for chain in self._chains:
+            of_group |= chain.behind()
         return of_group
-
-    def _knows(self, feature_level: int) -> bool:
-        """Not before every node runs a version that does."""
-        images = [machine.node.loader.image for machine in self.world.nodes.values() if machine.node is not None]
-        return any(image.feature_level >= feature_level for image in images)
 
     async def finish_queue(self, queues: Queues, timeout_ms: int = 30_000) -> None:
         """Let the workers go on until nothing is left, and write down what became of the records.
@@ -501,8 +494,6 @@ class Workload:
         if self.options.queue is None:
             return
         end = QueueEnd(self.world, self.ledger, self.options.queue, queues)
-        if not end.is_possible:
-            return
         deadline_ms = self.world.now_ms + timeout_ms
         while True:
             while end.left() and self.world.now_ms < deadline_ms:
@@ -567,7 +558,7 @@ class Workload:
 
         Call after `stop`.
         """
-        if not self._jobs.acked or not self._knows(TRANSACTIONS_LEVEL):
+        if not self._jobs.acked:
             return []
         worker = JobActor(self.world, self.ledger, self._stream("workload/jobs"), "job-worker-last", is_hurrying=True)
         reader = ResultReadingActor(
