@@ -132,7 +132,7 @@ func (x *ErrorDetail) GetFacts() map[string]string {
 
 // The part of a coordinator's state that one broker's list covers. The responses of all brokers
 // are complete if every partition is in the `listed_partitions` of one of them. Otherwise a
-// coordinator is changing or offline. Brokers before 0.13.0 leave this unset.
+// coordinator is changing or offline.
 type ListCoverage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The coordinator's internal topic.

@@ -751,7 +751,7 @@ type CommitOffsetsRequest struct {
 	// If set, the offsets take effect when this transaction commits, and are discarded if it aborts.
 	Transaction *TransactionIdentity `protobuf:"bytes,7,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	// If set, an offset below the committed one is ignored. In a transaction, a lower or equal offset
-	// fails with OffsetOutOfRange, so that no record is processed twice. Requires feature level 4.
+	// fails with OffsetOutOfRange, so that no record is processed twice.
 	AdvanceOnly   bool `protobuf:"varint,8,opt,name=advance_only,json=advanceOnly,proto3" json:"advance_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

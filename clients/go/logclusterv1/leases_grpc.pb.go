@@ -31,7 +31,7 @@ const (
 //
 // Reads a queue without a session, and writes records once for each message ID. Any broker can
 // handle these calls: it forwards them to the partition's leader, and responds when their effect is
-// durable. Requires feature level 3.
+// durable.
 type LeaseServiceClient interface {
 	// Hides records from the group's other readers, and returns them with receipts. Waits if there
 	// are none. Safe to retry with the same `attempt_id`.
@@ -100,7 +100,7 @@ func (c *leaseServiceClient) AppendOnce(ctx context.Context, in *AppendOnceReque
 //
 // Reads a queue without a session, and writes records once for each message ID. Any broker can
 // handle these calls: it forwards them to the partition's leader, and responds when their effect is
-// durable. Requires feature level 3.
+// durable.
 type LeaseServiceServer interface {
 	// Hides records from the group's other readers, and returns them with receipts. Waits if there
 	// are none. Safe to retry with the same `attempt_id`.

@@ -33,7 +33,6 @@ const (
 //
 // Writes and reads records through any broker, for example behind one load balancer. The broker
 // finds the leaders and coordinators, and calls them with the client's permissions and quotas.
-// Requires feature level 4.
 //
 // Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
 // retriable error or a transport failure. After a transport failure, a missed deadline,
@@ -135,7 +134,6 @@ func (c *messagingServiceClient) Transact(ctx context.Context, in *TransactReque
 //
 // Writes and reads records through any broker, for example behind one load balancer. The broker
 // finds the leaders and coordinators, and calls them with the client's permissions and quotas.
-// Requires feature level 4.
 //
 // Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
 // retriable error or a transport failure. After a transport failure, a missed deadline,

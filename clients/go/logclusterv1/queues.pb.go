@@ -1445,7 +1445,7 @@ type QueuePartitionDescription struct {
 	// Absent if the queue is not stalled.
 	Stall *QueueStall `protobuf:"bytes,13,opt,name=stall,proto3" json:"stall,omitempty"`
 	// Whether a receiver without a session, such as an SQS client, is waiting for records or has
-	// asked this leader for them in the last minute. Absent before version 0.14.
+	// asked this leader for them in the last minute.
 	HasReceivers *bool `protobuf:"varint,14,opt,name=has_receivers,json=hasReceivers,proto3,oneof" json:"has_receivers,omitempty"`
 	// Of an AMQP queue: its consumers and other workers. All AMQP consumers share one session.
 	ConsumerCount *int32 `protobuf:"varint,15,opt,name=consumer_count,json=consumerCount,proto3,oneof" json:"consumer_count,omitempty"`

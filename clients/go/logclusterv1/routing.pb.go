@@ -27,7 +27,7 @@ type ListDefinitionsRequest struct {
 	VirtualHost   *string `protobuf:"bytes,1,opt,name=virtual_host,json=virtualHost,proto3,oneof" json:"virtual_host,omitempty"`
 	OmitsBindings bool    `protobuf:"varint,2,opt,name=omits_bindings,json=omitsBindings,proto3" json:"omits_bindings,omitempty"`
 	// Selects the exchange and the queue of this name, and their bindings, in `virtual_host` or `/`.
-	// The call fails if the caller may not describe the name. Brokers before 0.14 ignore it.
+	// The call fails if the caller may not describe the name.
 	Name          *string `protobuf:"bytes,3,opt,name=name,proto3,oneof" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -241,7 +241,7 @@ type QueueCount struct {
 	ReadyCount          int64        `protobuf:"varint,2,opt,name=ready_count,json=readyCount,proto3" json:"ready_count,omitempty"`
 	UnacknowledgedCount int64        `protobuf:"varint,3,opt,name=unacknowledged_count,json=unacknowledgedCount,proto3" json:"unacknowledged_count,omitempty"`
 	ConsumerCount       int64        `protobuf:"varint,4,opt,name=consumer_count,json=consumerCount,proto3" json:"consumer_count,omitempty"`
-	// Absent for an exclusive queue, on a standby, and from brokers before 0.14.
+	// Absent for an exclusive queue and on a standby.
 	Totals        *QueueTotals `protobuf:"bytes,5,opt,name=totals,proto3" json:"totals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -64,7 +64,7 @@ type RoutingServiceClient interface {
 	PurgeNamedQueue(ctx context.Context, in *PurgeNamedQueueRequest, opts ...grpc.CallOption) (*PurgeNamedQueueResponse, error)
 	Bind(ctx context.Context, in *BindRequest, opts ...grpc.CallOption) (*BindResponse, error)
 	Unbind(ctx context.Context, in *UnbindRequest, opts ...grpc.CallOption) (*UnbindResponse, error)
-	// Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4.
+	// Changes up to 100 policies atomically, and returns when they are in effect.
 	ChangePolicies(ctx context.Context, in *ChangePoliciesRequest, opts ...grpc.CallOption) (*ChangePoliciesResponse, error)
 	// Publishes one message, and waits until its queues have stored it.
 	PublishMessage(ctx context.Context, in *PublishMessageRequest, opts ...grpc.CallOption) (*PublishMessageResponse, error)
@@ -289,7 +289,7 @@ type RoutingServiceServer interface {
 	PurgeNamedQueue(context.Context, *PurgeNamedQueueRequest) (*PurgeNamedQueueResponse, error)
 	Bind(context.Context, *BindRequest) (*BindResponse, error)
 	Unbind(context.Context, *UnbindRequest) (*UnbindResponse, error)
-	// Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4.
+	// Changes up to 100 policies atomically, and returns when they are in effect.
 	ChangePolicies(context.Context, *ChangePoliciesRequest) (*ChangePoliciesResponse, error)
 	// Publishes one message, and waits until its queues have stored it.
 	PublishMessage(context.Context, *PublishMessageRequest) (*PublishMessageResponse, error)

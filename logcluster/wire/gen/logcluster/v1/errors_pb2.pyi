@@ -94,7 +94,7 @@ Global___ErrorDetail: _TypeAlias = ErrorDetail  # noqa: Y015
 class ListCoverage(_message.Message):
     """The part of a coordinator's state that one broker's list covers. The responses of all brokers
     are complete if every partition is in the `listed_partitions` of one of them. Otherwise a
-    coordinator is changing or offline. Brokers before 0.13.0 leave this unset.
+    coordinator is changing or offline.
     """
 
     DESCRIPTOR: _descriptor.Descriptor

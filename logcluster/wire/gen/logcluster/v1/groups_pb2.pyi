@@ -379,7 +379,7 @@ class CommitOffsetsRequest(_message.Message):
     """
     advance_only: _builtins.bool
     """If set, an offset below the committed one is ignored. In a transaction, a lower or equal offset
-    fails with OffsetOutOfRange, so that no record is processed twice. Requires feature level 4.
+    fails with OffsetOutOfRange, so that no record is processed twice.
     """
     @_builtins.property
     def offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetCommit]: ...

@@ -10,7 +10,7 @@ from logcluster.wire.gen.logcluster.v1 import leases_pb2 as logcluster_dot_v1_do
 class LeaseServiceStub:
     """Reads a queue without a session, and writes records once for each message ID. Any broker can
     handle these calls: it forwards them to the partition's leader, and responds when their effect is
-    durable. Requires feature level 3.
+    durable.
     """
 
     def __init__(self, channel):
@@ -44,7 +44,7 @@ class LeaseServiceStub:
 class LeaseServiceServicer:
     """Reads a queue without a session, and writes records once for each message ID. Any broker can
     handle these calls: it forwards them to the partition's leader, and responds when their effect is
-    durable. Requires feature level 3.
+    durable.
     """
 
     def ReceiveLeases(self, request, context):
@@ -112,7 +112,7 @@ def add_LeaseServiceServicer_to_server(servicer, server):
 class LeaseService:
     """Reads a queue without a session, and writes records once for each message ID. Any broker can
     handle these calls: it forwards them to the partition's leader, and responds when their effect is
-    durable. Requires feature level 3.
+    durable.
     """
 
     @staticmethod

@@ -27,7 +27,7 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 class LeaseServiceStub:
     """Reads a queue without a session, and writes records once for each message ID. Any broker can
     handle these calls: it forwards them to the partition's leader, and responds when their effect is
-    durable. Requires feature level 3.
+    durable.
     """
 
     @_typing.overload
@@ -53,7 +53,7 @@ class LeaseServiceStub:
 class LeaseServiceAsyncStub(LeaseServiceStub):
     """Reads a queue without a session, and writes records once for each message ID. Any broker can
     handle these calls: it forwards them to the partition's leader, and responds when their effect is
-    durable. Requires feature level 3.
+    durable.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -75,7 +75,7 @@ class LeaseServiceAsyncStub(LeaseServiceStub):
 class LeaseServiceServicer(metaclass=_abc_1.ABCMeta):
     """Reads a queue without a session, and writes records once for each message ID. Any broker can
     handle these calls: it forwards them to the partition's leader, and responds when their effect is
-    durable. Requires feature level 3.
+    durable.
     """
 
     @_abc_1.abstractmethod

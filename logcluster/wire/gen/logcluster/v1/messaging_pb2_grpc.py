@@ -10,7 +10,6 @@ from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as logcluster_dot_v1
 class MessagingServiceStub:
     """Writes and reads records through any broker, for example behind one load balancer. The broker
     finds the leaders and coordinators, and calls them with the client's permissions and quotas.
-    Requires feature level 4.
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
@@ -60,7 +59,6 @@ class MessagingServiceStub:
 class MessagingServiceServicer:
     """Writes and reads records through any broker, for example behind one load balancer. The broker
     finds the leaders and coordinators, and calls them with the client's permissions and quotas.
-    Requires feature level 4.
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
@@ -158,7 +156,6 @@ def add_MessagingServiceServicer_to_server(servicer, server):
 class MessagingService:
     """Writes and reads records through any broker, for example behind one load balancer. The broker
     finds the leaders and coordinators, and calls them with the client's permissions and quotas.
-    Requires feature level 4.
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,

@@ -27,7 +27,6 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 class MessagingServiceStub:
     """Writes and reads records through any broker, for example behind one load balancer. The broker
     finds the leaders and coordinators, and calls them with the client's permissions and quotas.
-    Requires feature level 4.
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
@@ -63,7 +62,6 @@ class MessagingServiceStub:
 class MessagingServiceAsyncStub(MessagingServiceStub):
     """Writes and reads records through any broker, for example behind one load balancer. The broker
     finds the leaders and coordinators, and calls them with the client's permissions and quotas.
-    Requires feature level 4.
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,
@@ -95,7 +93,6 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
 class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
     """Writes and reads records through any broker, for example behind one load balancer. The broker
     finds the leaders and coordinators, and calls them with the client's permissions and quotas.
-    Requires feature level 4.
 
     Tokens, cursors and receipts are opaque, and valid at every broker. Repeat a call after a
     retriable error or a transport failure. After a transport failure, a missed deadline,

@@ -728,7 +728,7 @@ class QueuePartitionDescription(_message.Message):
     """
     has_receivers: _builtins.bool
     """Whether a receiver without a session, such as an SQS client, is waiting for records or has
-    asked this leader for them in the last minute. Absent before version 0.14.
+    asked this leader for them in the last minute.
     """
     consumer_count: _builtins.int
     """Of an AMQP queue: its consumers and other workers. All AMQP consumers share one session."""

@@ -32,7 +32,7 @@ class ListDefinitionsRequest(_message.Message):
     omits_bindings: _builtins.bool
     name: _builtins.str
     """Selects the exchange and the queue of this name, and their bindings, in `virtual_host` or `/`.
-    The call fails if the caller may not describe the name. Brokers before 0.14 ignore it.
+    The call fails if the caller may not describe the name.
     """
     def __init__(
         self,
@@ -142,7 +142,7 @@ class QueueCount(_message.Message):
 
     @_builtins.property
     def totals(self) -> Global___QueueTotals:
-        """Absent for an exclusive queue, on a standby, and from brokers before 0.14."""
+        """Absent for an exclusive queue and on a standby."""
 
     def __init__(
         self,

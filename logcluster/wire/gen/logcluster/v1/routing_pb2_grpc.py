@@ -183,7 +183,7 @@ class RoutingServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ChangePolicies(self, request, context):
-        """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4.
+        """Changes up to 100 policies atomically, and returns when they are in effect.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -54,7 +54,7 @@ class RoutingServiceStub:
     Bind: _grpc.UnaryUnaryMultiCallable[_routing_pb2.BindRequest, _routing_pb2.BindResponse]
     Unbind: _grpc.UnaryUnaryMultiCallable[_routing_pb2.UnbindRequest, _routing_pb2.UnbindResponse]
     ChangePolicies: _grpc.UnaryUnaryMultiCallable[_routing_pb2.ChangePoliciesRequest, _routing_pb2.ChangePoliciesResponse]
-    """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4."""
+    """Changes up to 100 policies atomically, and returns when they are in effect."""
     PublishMessage: _grpc.UnaryUnaryMultiCallable[_routing_pb2.PublishMessageRequest, _routing_pb2.PublishMessageResponse]
     """Publishes one message, and waits until its queues have stored it."""
     GetMessages: _grpc.UnaryUnaryMultiCallable[_routing_pb2.GetMessagesRequest, _routing_pb2.GetMessagesResponse]
@@ -92,7 +92,7 @@ class RoutingServiceAsyncStub(RoutingServiceStub):
     Bind: _aio.UnaryUnaryMultiCallable[_routing_pb2.BindRequest, _routing_pb2.BindResponse]  # type: ignore[assignment]
     Unbind: _aio.UnaryUnaryMultiCallable[_routing_pb2.UnbindRequest, _routing_pb2.UnbindResponse]  # type: ignore[assignment]
     ChangePolicies: _aio.UnaryUnaryMultiCallable[_routing_pb2.ChangePoliciesRequest, _routing_pb2.ChangePoliciesResponse]  # type: ignore[assignment]
-    """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4."""
+    """Changes up to 100 policies atomically, and returns when they are in effect."""
     PublishMessage: _aio.UnaryUnaryMultiCallable[_routing_pb2.PublishMessageRequest, _routing_pb2.PublishMessageResponse]  # type: ignore[assignment]
     """Publishes one message, and waits until its queues have stored it."""
     GetMessages: _aio.UnaryUnaryMultiCallable[_routing_pb2.GetMessagesRequest, _routing_pb2.GetMessagesResponse]  # type: ignore[assignment]
@@ -199,7 +199,7 @@ class RoutingServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _routing_pb2.ChangePoliciesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_routing_pb2.ChangePoliciesResponse, _abc.Awaitable[_routing_pb2.ChangePoliciesResponse]]:
-        """Changes up to 100 policies atomically, and returns when they are in effect. Needs feature level 4."""
+        """Changes up to 100 policies atomically, and returns when they are in effect."""
 
     @_abc_1.abstractmethod
     def PublishMessage(

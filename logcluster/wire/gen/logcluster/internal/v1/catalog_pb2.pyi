@@ -38,10 +38,10 @@ class CatalogEntry(_message.Message):
     POLICY_FIELD_NUMBER: _builtins.int
     CREATOR_FIELD_NUMBER: _builtins.int
     author: _builtins.str
-    """On whose behalf the entry passes messages on; see model/authors.py. From feature level 4."""
+    """On whose behalf the entry passes messages on; see model/authors.py. Release 0.13.0 stored none."""
     virtual_host: _builtins.str
     creator: _builtins.str
-    """The user who is charged for the entry, if any. From feature level 4."""
+    """The user who is charged for the entry, if any. Release 0.13.0 stored none."""
     @_builtins.property
     def exchange(self) -> _routing_entries_pb2.ExchangeEntry: ...
     @_builtins.property
@@ -55,9 +55,7 @@ class CatalogEntry(_message.Message):
     @_builtins.property
     def cloud_queue(self) -> Global___CatalogCloudQueue: ...
     @_builtins.property
-    def policy(self) -> _routing_entries_pb2.PolicyEntry:
-        """From feature level 4."""
-
+    def policy(self) -> _routing_entries_pb2.PolicyEntry: ...
     def __init__(
         self,
         *,
@@ -426,7 +424,7 @@ class ChangeCatalogRequest(_message.Message):
     queue_leader_epoch: _builtins.int
     """Set if a queue's leader deletes it because it is unused. The request is refused if the queue has a later leader."""
     user: _builtins.str
-    """The user to charge for what the change adds, if any. From feature level 4."""
+    """The user to charge for what the change adds, if any."""
     @_builtins.property
     def declare_exchange(self) -> _routing_entries_pb2.ExchangeEntry: ...
     @_builtins.property

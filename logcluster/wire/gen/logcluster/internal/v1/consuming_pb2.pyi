@@ -97,7 +97,7 @@ class LinkOperation(_message.Message):
         KIND_REJECT: LinkOperation._Kind.ValueType  # 13
         KIND_GIVE_BACK: LinkOperation._Kind.ValueType  # 14
         KIND_DELETE: LinkOperation._Kind.ValueType  # 15
-        """Deletes the queue if it meets the conditions. Release 0.13.0 answers without doing anything."""
+        """Deletes the queue if it meets the conditions."""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: LinkOperation.Kind.ValueType  # 0
@@ -119,7 +119,7 @@ class LinkOperation(_message.Message):
     KIND_REJECT: LinkOperation.Kind.ValueType  # 13
     KIND_GIVE_BACK: LinkOperation.Kind.ValueType  # 14
     KIND_DELETE: LinkOperation.Kind.ValueType  # 15
-    """Deletes the queue if it meets the conditions. Release 0.13.0 answers without doing anything."""
+    """Deletes the queue if it meets the conditions."""
 
     KIND_FIELD_NUMBER: _builtins.int
     HANDLE_FIELD_NUMBER: _builtins.int
@@ -335,7 +335,7 @@ class LinkEvent(_message.Message):
     def hands(self) -> _containers.RepeatedCompositeFieldContainer[Global___Hand]: ...
     @_builtins.property
     def totals(self) -> _routing_pb2.QueueTotals:
-        """COUNT: absent from releases before 0.14."""
+        """COUNT."""
 
     def __init__(
         self,

@@ -8,8 +8,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as logclust
 
 
 class ConsumeServiceStub:
-    """Connects the consumers of a broker's listeners to the leaders of durable queues. Requires feature
-    level 3.
+    """Connects the consumers of a broker's listeners to the leaders of durable queues.
     """
 
     def __init__(self, channel):
@@ -31,8 +30,7 @@ class ConsumeServiceStub:
 
 
 class ConsumeServiceServicer:
-    """Connects the consumers of a broker's listeners to the leaders of durable queues. Requires feature
-    level 3.
+    """Connects the consumers of a broker's listeners to the leaders of durable queues.
     """
 
     def Link(self, request_iterator, context):
@@ -72,8 +70,7 @@ def add_ConsumeServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ConsumeService:
-    """Connects the consumers of a broker's listeners to the leaders of durable queues. Requires feature
-    level 3.
+    """Connects the consumers of a broker's listeners to the leaders of durable queues.
     """
 
     @staticmethod

@@ -25,9 +25,7 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class ConsumeServiceStub:
-    """Connects the consumers of a broker's listeners to the leaders of durable queues. Requires feature
-    level 3.
-    """
+    """Connects the consumers of a broker's listeners to the leaders of durable queues."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -42,9 +40,7 @@ class ConsumeServiceStub:
 
 @_typing.type_check_only
 class ConsumeServiceAsyncStub(ConsumeServiceStub):
-    """Connects the consumers of a broker's listeners to the leaders of durable queues. Requires feature
-    level 3.
-    """
+    """Connects the consumers of a broker's listeners to the leaders of durable queues."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Link: _aio.StreamStreamMultiCallable[_consuming_pb2.LinkRequest, _consuming_pb2.LinkResponse]  # type: ignore[assignment]
@@ -55,9 +51,7 @@ class ConsumeServiceAsyncStub(ConsumeServiceStub):
     """Called by a new leader. Returns when this broker has attached its consumers to that leader."""
 
 class ConsumeServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Connects the consumers of a broker's listeners to the leaders of durable queues. Requires feature
-    level 3.
-    """
+    """Connects the consumers of a broker's listeners to the leaders of durable queues."""
 
     @_abc_1.abstractmethod
     def Link(

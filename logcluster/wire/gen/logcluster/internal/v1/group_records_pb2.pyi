@@ -207,7 +207,7 @@ class ClassicMemberValue(_message.Message):
     assignment: _builtins.bytes
     joined_ms: _builtins.int
     principal: _builtins.str
-    """The user whose share of the pool it takes. Older brokers ignore it."""
+    """The user whose share of the pool it takes. Empty in records of releases before 0.14.0."""
     @_builtins.property
     def protocols(self) -> _containers.RepeatedCompositeFieldContainer[Global___ClassicProtocol]: ...
     def __init__(

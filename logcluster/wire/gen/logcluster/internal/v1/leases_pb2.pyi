@@ -35,7 +35,7 @@ class LedPartition(_message.Message):
     group: _builtins.str
     """Empty for AppendUnique."""
     user: _builtins.str
-    """The user whose share of the leader's pools the request uses. Release 0.13.0 leaves it empty."""
+    """The user whose share of the leader's pools the request uses."""
     def __init__(
         self,
         *,
@@ -79,7 +79,7 @@ class LeasedBatches(_message.Message):
     def first_delivered_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def returned_counts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
-        """How many of the deliveries were returned unprocessed. Empty if none was, and from release 0.13.0."""
+        """How many of the deliveries were returned unprocessed. Empty if none was."""
 
     def __init__(
         self,
@@ -115,10 +115,7 @@ class StartLeasesRequest(_message.Message):
     attempt: _builtins.int
     """A hash of the client's attempt ID, or 0."""
     call_id: _builtins.bytes
-    """This and the following fields require feature level 4.
-
-    A random ID for AbandonLeases, or empty.
-    """
+    """A random ID for AbandonLeases, or empty."""
     is_search: _builtins.bool
     """Only the leases that the attempt already has are returned."""
     size_bytes_max: _builtins.int

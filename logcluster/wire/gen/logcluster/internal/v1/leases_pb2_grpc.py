@@ -8,7 +8,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as logcluster_
 
 
 class LeaderLeaseServiceStub:
-    """Requests that brokers pass to a partition's leader for their clients. Requires feature level 3.
+    """Requests that brokers pass to a partition's leader for their clients.
     """
 
     def __init__(self, channel):
@@ -70,7 +70,7 @@ class LeaderLeaseServiceStub:
 
 
 class LeaderLeaseServiceServicer:
-    """Requests that brokers pass to a partition's leader for their clients. Requires feature level 3.
+    """Requests that brokers pass to a partition's leader for their clients.
     """
 
     def StartLeases(self, request, context):
@@ -122,21 +122,21 @@ class LeaderLeaseServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ApplyActions(self, request, context):
-        """Applies the actions of a worker, and returns when that is stored. Requires feature level 4.
+        """Applies the actions of a worker, and returns when that is stored.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AcceptLeases(self, request, context):
-        """Holds leased records for a transaction, and returns when that is stored. Requires feature level 4.
+        """Holds leased records for a transaction, and returns when that is stored.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AbandonLeases(self, request, context):
-        """Undoes a StartLeases whose response no client will see. Requires feature level 4.
+        """Undoes a StartLeases whose response no client will see.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -204,7 +204,7 @@ def add_LeaderLeaseServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class LeaderLeaseService:
-    """Requests that brokers pass to a partition's leader for their clients. Requires feature level 3.
+    """Requests that brokers pass to a partition's leader for their clients.
     """
 
     @staticmethod

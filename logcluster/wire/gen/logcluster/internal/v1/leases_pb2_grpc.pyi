@@ -25,7 +25,7 @@ class _ServicerContext(_grpc.ServicerContext, _aio.ServicerContext):  # type: ig
 
 
 class LeaderLeaseServiceStub:
-    """Requests that brokers pass to a partition's leader for their clients. Requires feature level 3."""
+    """Requests that brokers pass to a partition's leader for their clients."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -45,15 +45,15 @@ class LeaderLeaseServiceStub:
     AppendUnique: _grpc.UnaryUnaryMultiCallable[_leases_pb2.AppendUniqueRequest, _leases_pb2.AppendUniqueResponse]
     """Appends the records whose message IDs the partition has not stored recently."""
     ApplyActions: _grpc.UnaryUnaryMultiCallable[_leases_pb2.ApplyActionsRequest, _leases_pb2.ApplyActionsResponse]
-    """Applies the actions of a worker, and returns when that is stored. Requires feature level 4."""
+    """Applies the actions of a worker, and returns when that is stored."""
     AcceptLeases: _grpc.UnaryUnaryMultiCallable[_leases_pb2.AcceptLeasesRequest, _leases_pb2.AcceptLeasesResponse]
-    """Holds leased records for a transaction, and returns when that is stored. Requires feature level 4."""
+    """Holds leased records for a transaction, and returns when that is stored."""
     AbandonLeases: _grpc.UnaryUnaryMultiCallable[_leases_pb2.AbandonLeasesRequest, _leases_pb2.AbandonLeasesResponse]
-    """Undoes a StartLeases whose response no client will see. Requires feature level 4."""
+    """Undoes a StartLeases whose response no client will see."""
 
 @_typing.type_check_only
 class LeaderLeaseServiceAsyncStub(LeaderLeaseServiceStub):
-    """Requests that brokers pass to a partition's leader for their clients. Requires feature level 3."""
+    """Requests that brokers pass to a partition's leader for their clients."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     StartLeases: _aio.UnaryUnaryMultiCallable[_leases_pb2.StartLeasesRequest, _leases_pb2.StartLeasesResponse]  # type: ignore[assignment]
@@ -70,14 +70,14 @@ class LeaderLeaseServiceAsyncStub(LeaderLeaseServiceStub):
     AppendUnique: _aio.UnaryUnaryMultiCallable[_leases_pb2.AppendUniqueRequest, _leases_pb2.AppendUniqueResponse]  # type: ignore[assignment]
     """Appends the records whose message IDs the partition has not stored recently."""
     ApplyActions: _aio.UnaryUnaryMultiCallable[_leases_pb2.ApplyActionsRequest, _leases_pb2.ApplyActionsResponse]  # type: ignore[assignment]
-    """Applies the actions of a worker, and returns when that is stored. Requires feature level 4."""
+    """Applies the actions of a worker, and returns when that is stored."""
     AcceptLeases: _aio.UnaryUnaryMultiCallable[_leases_pb2.AcceptLeasesRequest, _leases_pb2.AcceptLeasesResponse]  # type: ignore[assignment]
-    """Holds leased records for a transaction, and returns when that is stored. Requires feature level 4."""
+    """Holds leased records for a transaction, and returns when that is stored."""
     AbandonLeases: _aio.UnaryUnaryMultiCallable[_leases_pb2.AbandonLeasesRequest, _leases_pb2.AbandonLeasesResponse]  # type: ignore[assignment]
-    """Undoes a StartLeases whose response no client will see. Requires feature level 4."""
+    """Undoes a StartLeases whose response no client will see."""
 
 class LeaderLeaseServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Requests that brokers pass to a partition's leader for their clients. Requires feature level 3."""
+    """Requests that brokers pass to a partition's leader for their clients."""
 
     @_abc_1.abstractmethod
     def StartLeases(
@@ -140,7 +140,7 @@ class LeaderLeaseServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _leases_pb2.ApplyActionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_leases_pb2.ApplyActionsResponse, _abc.Awaitable[_leases_pb2.ApplyActionsResponse]]:
-        """Applies the actions of a worker, and returns when that is stored. Requires feature level 4."""
+        """Applies the actions of a worker, and returns when that is stored."""
 
     @_abc_1.abstractmethod
     def AcceptLeases(
@@ -148,7 +148,7 @@ class LeaderLeaseServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _leases_pb2.AcceptLeasesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_leases_pb2.AcceptLeasesResponse, _abc.Awaitable[_leases_pb2.AcceptLeasesResponse]]:
-        """Holds leased records for a transaction, and returns when that is stored. Requires feature level 4."""
+        """Holds leased records for a transaction, and returns when that is stored."""
 
     @_abc_1.abstractmethod
     def AbandonLeases(
@@ -156,6 +156,6 @@ class LeaderLeaseServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _leases_pb2.AbandonLeasesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_leases_pb2.AbandonLeasesResponse, _abc.Awaitable[_leases_pb2.AbandonLeasesResponse]]:
-        """Undoes a StartLeases whose response no client will see. Requires feature level 4."""
+        """Undoes a StartLeases whose response no client will see."""
 
 def add_LeaderLeaseServiceServicer_to_server(servicer: LeaderLeaseServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -110,7 +110,7 @@ class ReadMqttLogRequest(_message.Message):
     finds_ends: _builtins.bool
     """Return the last stable offsets as `next_offset`, and no records."""
     includes_open_transactions: _builtins.bool
-    """With `finds_ends`, return the high watermarks instead. Brokers before 0.14.0 ignore it."""
+    """With `finds_ends`, return the high watermarks instead."""
     @_builtins.property
     def positions(self) -> _containers.RepeatedCompositeFieldContainer[Global___MqttLogPosition]: ...
     def __init__(
@@ -284,7 +284,7 @@ class FindRetainedResponse(_message.Message):
     @_builtins.property
     def users(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """For a request without queries: the largest users, "" for all others, and the size of their messages. Empty until
-        the messages have been measured, and from brokers before 0.14.0.
+        the messages have been measured.
         """
 
     @_builtins.property

@@ -77,7 +77,7 @@ class MqttShardServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ReleaseMqttLog(self, request, context):
-        """Stores a shard's cursors, and says which records it no longer needs. Requires feature level 4.
+        """Stores a shard's cursors, and says which records it no longer needs.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -40,7 +40,7 @@ class MqttShardServiceStub:
     FindShareMembers: _grpc.UnaryUnaryMultiCallable[_mqtt_pb2.FindShareMembersRequest, _mqtt_pb2.FindShareMembersResponse]
     """Says which shared subscriptions have a member in a shard. A deposed leader cannot answer."""
     ReleaseMqttLog: _grpc.UnaryUnaryMultiCallable[_mqtt_pb2.ReleaseMqttLogRequest, _mqtt_pb2.ReleaseMqttLogResponse]
-    """Stores a shard's cursors, and says which records it no longer needs. Requires feature level 4."""
+    """Stores a shard's cursors, and says which records it no longer needs."""
 
 @_typing.type_check_only
 class MqttShardServiceAsyncStub(MqttShardServiceStub):
@@ -56,7 +56,7 @@ class MqttShardServiceAsyncStub(MqttShardServiceStub):
     FindShareMembers: _aio.UnaryUnaryMultiCallable[_mqtt_pb2.FindShareMembersRequest, _mqtt_pb2.FindShareMembersResponse]  # type: ignore[assignment]
     """Says which shared subscriptions have a member in a shard. A deposed leader cannot answer."""
     ReleaseMqttLog: _aio.UnaryUnaryMultiCallable[_mqtt_pb2.ReleaseMqttLogRequest, _mqtt_pb2.ReleaseMqttLogResponse]  # type: ignore[assignment]
-    """Stores a shard's cursors, and says which records it no longer needs. Requires feature level 4."""
+    """Stores a shard's cursors, and says which records it no longer needs."""
 
 class MqttShardServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served by every broker, for the MQTT shards and the partitions that it leads."""
@@ -99,6 +99,6 @@ class MqttShardServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _mqtt_pb2.ReleaseMqttLogRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_mqtt_pb2.ReleaseMqttLogResponse, _abc.Awaitable[_mqtt_pb2.ReleaseMqttLogResponse]]:
-        """Stores a shard's cursors, and says which records it no longer needs. Requires feature level 4."""
+        """Stores a shard's cursors, and says which records it no longer needs."""
 
 def add_MqttShardServiceServicer_to_server(servicer: MqttShardServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -326,10 +326,7 @@ class QueueProgressValue(_message.Message):
     session_count: _builtins.int
     """The number of sessions at the time of the write. The next leader gives them time to reconnect."""
     first_partition_count: _builtins.int
-    """Release 0.2.0 ignores this and the following fields.
-
-    The topic's partition count when the queue was created, or 0 if unknown.
-    """
+    """The topic's partition count when the queue was created, or 0 if release 0.2.0 created it."""
     idle_since_ms: _builtins.int
     """The Unix time since which the queue has had no workers. 0 if it has workers or the time is
     unknown.
@@ -518,16 +515,16 @@ class QueueRecordValue(_message.Message):
     delay_ms: _builtins.int
     """The length of the delay that ends at `not_before_ms`. No leader delays the record for longer."""
     refused_delivery: _builtins.int
-    """The last delivery that its worker released or rejected; 0: none. Release 0.2.0 ignores this field."""
+    """The last delivery that its worker released or rejected; 0: none."""
     traceback: _builtins.str
-    """The traceback of the failure that ended the record. Release 0.2.0 ignores this field."""
+    """The traceback of the failure that ended the record."""
     priority: _builtins.int
-    """The priority in the record's header. Release 0.2.0 ignores this field."""
+    """The priority in the record's header."""
     is_partly_routed: _builtins.bool
-    """Whether a queue that is not in `owed_to` has stored the record. Release 0.13.0 ignores this field."""
+    """Whether a queue that is not in `owed_to` has stored the record."""
     page: _builtins.bytes
     """A page of parked records, as core/queues/pages.py encodes it. `offset` is then 2^62 plus the
-    page's number. Requires feature level 4.
+    page's number.
     """
     @_builtins.property
     def transaction(self) -> _transactions_pb2.TransactionIdentity:
@@ -535,13 +532,11 @@ class QueueRecordValue(_message.Message):
 
     @_builtins.property
     def lease(self) -> Global___LeaseValue:
-        """Set while the record is leased. Requires feature level 3."""
+        """Set while the record is leased."""
 
     @_builtins.property
     def owed_to(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The queues that still lack a routed record, as model/routing/letter_paths.py encodes them. Release 0.13.0 ignores
-        this field, and routes the record again.
-        """
+        """The queues that still lack a routed record, as model/routing/letter_paths.py encodes them."""
 
     def __init__(
         self,

@@ -66,7 +66,7 @@ class QueueStateServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PeekQueueProgress(self, request, context):
-        """Returns a queue's progress without taking the queue over. Requires feature level 3.
+        """Returns a queue's progress without taking the queue over.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -40,7 +40,7 @@ class QueueStateServiceStub:
     their records.
     """
     PeekQueueProgress: _grpc.UnaryUnaryMultiCallable[_queues_pb2.PeekQueueProgressRequest, _queues_pb2.PeekQueueProgressResponse]
-    """Returns a queue's progress without taking the queue over. Requires feature level 3."""
+    """Returns a queue's progress without taking the queue over."""
 
 @_typing.type_check_only
 class QueueStateServiceAsyncStub(QueueStateServiceStub):
@@ -56,7 +56,7 @@ class QueueStateServiceAsyncStub(QueueStateServiceStub):
     their records.
     """
     PeekQueueProgress: _aio.UnaryUnaryMultiCallable[_queues_pb2.PeekQueueProgressRequest, _queues_pb2.PeekQueueProgressResponse]  # type: ignore[assignment]
-    """Returns a queue's progress without taking the queue over. Requires feature level 3."""
+    """Returns a queue's progress without taking the queue over."""
 
 class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
     """Requests from partition leaders to the coordinators that store queue state (`__queue_state`)."""
@@ -93,6 +93,6 @@ class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.PeekQueueProgressRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.PeekQueueProgressResponse, _abc.Awaitable[_queues_pb2.PeekQueueProgressResponse]]:
-        """Returns a queue's progress without taking the queue over. Requires feature level 3."""
+        """Returns a queue's progress without taking the queue over."""
 
 def add_QueueStateServiceServicer_to_server(servicer: QueueStateServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -35,9 +35,7 @@ class ScheduleCounts(_message.Message):
     over: _builtins.int
     """The number of delivered or cancelled records that are still remembered."""
     size_bytes: _builtins.int
-    """The size of the pending records. This is a lower bound, because release 0.2.0 does not maintain
-    it.
-    """
+    """The size of the pending records. A lower bound if release 0.2.0 scheduled some of them."""
     def __init__(
         self,
         *,
@@ -119,7 +117,7 @@ Global___ScheduleCargo: _TypeAlias = ScheduleCargo  # noqa: Y015
 
 @_typing.final
 class ScheduleDefinition(_message.Message):
-    """A recurring schedule. Requires feature level 3."""
+    """A recurring schedule."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -52,7 +52,7 @@ class TransactionalIdValue(_message.Message):
     number: _builtins.int
     """Distinguishes transactions with the same producer epoch."""
     principal: _builtins.str
-    """The user whose share of the pool it takes. Older brokers ignore it."""
+    """The user whose share of the pool it takes. Empty in records of releases before 0.14.0."""
     @_builtins.property
     def last(self) -> Global___EndedTransaction:
         """Absent if no transaction has ended yet."""
@@ -225,7 +225,7 @@ class PreparedTransactionValue(_message.Message):
     changed_ms: _builtins.int
     """The Unix time of the latest preparation, check-back or decision."""
     user: _builtins.str
-    """Who is charged for it while it is undecided. From feature level 4."""
+    """Who is charged for it while it is undecided. Empty in records of releases before 0.14.0."""
     @_builtins.property
     def topic_sizes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PreparedTopicSize]:
         """For storage quotas. Release 0.2.0 does not write it; those records are not counted."""
