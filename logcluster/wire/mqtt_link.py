@@ -31,8 +31,8 @@ class Connect(_Item, tag=1):
     window: int
     will: LogMessage | None
     will_delay_s: int
-    producer: Identity | None = None
-    will_author: str = ""
+    producer: Identity
+    will_author: str
 
 
 class Resume(_Item, tag=2):
@@ -50,8 +50,8 @@ class Disconnect(_Item, tag=3):
     client_id: str
     publishes_will: bool
     expiry_s: int | None
-    is_in_doubt: bool = False
-    is_outage: bool = False
+    is_in_doubt: bool
+    is_outage: bool
     """The listener could not serve the client, which may be unable to come back in time."""
 
 
@@ -90,7 +90,7 @@ class Join(_Item, tag=8):
     number: int
     topic_filter: bytes
     window: int
-    principal: str = ""
+    principal: str
 
 
 class Leave(_Item, tag=9):
@@ -98,24 +98,24 @@ class Leave(_Item, tag=9):
 
 
 class Settle(_Item, tag=10):
-    """A `core.mqtt.outgoing.Report`. Version 0.13.0 omits and ignores the last two fields."""
+    """A `core.mqtt.outgoing.Report`."""
 
     received: list[int]
     finished: list[int]
     direct_bytes: int
-    sent_bytes: int = 0
-    is_paused: bool = False
+    sent_bytes: int
+    is_paused: bool
 
 
 class UseProducer(_Item, tag=11):
-    """Store the producer epoch with which the connection will append. It needs `MQTT_FENCING_LEVEL`."""
+    """Store the producer epoch with which the connection will append."""
 
     number: int
     producer: Identity
 
 
 class FindChanges(_Item, tag=12):
-    """List the topics of the retained messages in the inbox, as digests in `codes`. It needs `MQTT_BRIDGES_LEVEL`."""
+    """List the topics of the retained messages in the inbox, as digests in `codes`."""
 
     number: int
 

@@ -12,7 +12,6 @@ from logcluster.broker.metadata.pauses import RECOVERY_MS
 from logcluster.broker.mqtt import publishing, shard
 from logcluster.broker.mqtt.admin import MqttAdministration
 from logcluster.broker.mqtt.forwarder import LineForwarder
-from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import Publication
 from logcluster.core.mqtt.reasons import MqttError
 from logcluster.core.mqtt.requests import Will
@@ -177,19 +176,6 @@ async def test_a_listener_continues_after_idle_periods_and_after_its_last_epoch(
     assert not await device.publish("t", b"c")
     assert await values(cluster) == [b"a", b"b", b"c"]
     assert cluster.session("device").producer.producer_id != first.producer_id
-
-
-@scenario(partitions=1)
-async def test_no_producer_epoch_is_stored_until_the_feature_level_allows_it(cluster):
-    cluster.monkeypatch.setattr(publishing, "MQTT_FENCING_LEVEL", 1_000)
-    device = await cluster.connect("device")
-    assert not await device.publish("t", b"a")
-    await cluster.world.sleep_ms(2_000)
-    assert cluster.stored_kinds() & {records.SESSION, records.PRODUCER} == {records.SESSION}
-    cluster.monkeypatch.undo()
-    await cluster.declare("changes-the-metadata")
-    assert not await device.publish("t", b"b")
-    assert cluster.session("device").producer is not None
 
 
 @scenario()

@@ -7,8 +7,7 @@ from support.sim.backups import folder
 from support.sim.mqtt_sessions import MqttCluster, scenario
 
 from logcluster.apps.backup import create_backup, restore_backup
-from logcluster.broker.backup import mqtt_imports
-from logcluster.broker.mqtt import following, log_topics, remapping
+from logcluster.broker.mqtt import log_topics, remapping
 from logcluster.broker.mqtt.feed import Follower
 from logcluster.broker.mqtt.forwarder import LineForwarder
 from logcluster.core.controller.requests import AlterSettings
@@ -146,16 +145,6 @@ def test_an_mqtt_shard_that_had_no_leader_at_a_change_reads_both_topics(rules, f
     MqttCluster(partitions=1, topics=rules).run(script)
 
 
-@scenario(partitions=1, topics="t=old")
-async def test_mqtt_mappings_are_stored_once_the_feature_level_allows_it(cluster):
-    with cluster.monkeypatch.context() as patch:
-        patch.setattr(following, "MQTT_MAPS_LEVEL", 1_000)
-        await subscribe_and_leave(cluster)
-        await cluster.wait(lambda: records.SUBSCRIPTION in cluster.stored_kinds())
-        assert records.MAPS not in cluster.stored_kinds()
-    await cluster.wait(lambda: records.MAPS in cluster.stored_kinds())
-
-
 def test_a_backup_keeps_the_former_mqtt_mapping_of_waiting_messages(monkeypatch, tmp_path):
     async def source(cluster):
         await leave_waiting(cluster, patch)
@@ -166,17 +155,12 @@ def test_a_backup_keeps_the_former_mqtt_mapping_of_waiting_messages(monkeypatch,
     async def target(cluster):
         async with cluster.world.connect(cluster.world.driver) as client:
             await restore_backup(client, folder(tmp_path))
-        outcomes.append((await received(cluster), records.MAPS in cluster.stored_kinds()))
+        assert await received(cluster) == [b"waiting"]
+        assert records.MAPS in cluster.stored_kinds()
 
-    outcomes = []
     with monkeypatch.context() as patch:
         MqttCluster(partitions=1, topics="t=old").run(source)
     MqttCluster(seed=2, topics="t=new").run(target)
-    assert outcomes.pop() == ([b"waiting"], True)
-    for module in (following, mqtt_imports):
-        monkeypatch.setattr(module, "MQTT_MAPS_LEVEL", 1_000)
-    MqttCluster(seed=2, topics="t=new").run(target)
-    assert outcomes.pop() == ([], False)
 
 
 @scenario(partitions=1)

@@ -7,8 +7,8 @@ from support.sim.backups import folder
 from support.sim.mqtt_sessions import MqttCluster, scenario
 
 from logcluster.apps.backup import create_backup, restore_backup
-from logcluster.broker.mqtt import dispatching, shard
-from logcluster.core.mqtt import records
+from logcluster.broker.mqtt import dispatching
+from logcluster.core.mqtt import dispatch, records
 from logcluster.core.mqtt.messages import Properties
 from logcluster.core.mqtt.reasons import MqttError
 
@@ -91,17 +91,8 @@ async def test_sharing_does_not_outrun_connected_clients_that_lag(cluster):
 
 
 @scenario(**ONE_SHARD)
-async def test_no_payload_is_shared_until_the_feature_level_allows_it(cluster):
-    cluster.monkeypatch.setattr(shard, "MQTT_PAYLOADS_LEVEL", 1_000)
-    await fleet(cluster)
-    await publish(cluster, A)
-    assert await stored_copies(cluster) == 8
-    assert not cluster.stored_kinds() & SHARED_KINDS
-
-
-@scenario(**ONE_SHARD)
 async def test_a_subscription_waits_for_a_shard_that_is_still_copying_but_not_for_a_stuck_one(cluster):
-    cluster.monkeypatch.setattr(shard, "MQTT_PAYLOADS_LEVEL", 1_000)
+    cluster.monkeypatch.setattr(dispatch, "SHARED_TARGETS_MIN", 1_000)
     cluster.monkeypatch.setattr(dispatching, "REQUEST_TIMEOUT_MS", 1_000)
     await fleet(cluster)
     other, writer = await cluster.connect("other", user="bob"), cluster.shards()[0].writer

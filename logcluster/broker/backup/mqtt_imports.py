@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 
 from logcluster.broker.coordinators.internal_topic import InternalTopic
 from logcluster.broker.mqtt.host import MqttHost
-from logcluster.core.metadata.feature_levels import MQTT_MAPS_LEVEL, MQTT_OWNERS_LEVEL
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.records import RestoreMark
 from logcluster.model.errors import InvalidRequest
@@ -18,6 +17,7 @@ _RETAINED_KINDS = frozenset((records.CURSORS, records.MAPS, records.RETAINED))
 _SESSION_KINDS = frozenset(records.RECORD_TYPES) - {
     records.RETAINED,
     records.RESTORE_MARK,
+    records.PACKET_ID,
     records.LINE,
     records.PRODUCER,
     records.WILL_AUTHOR,
@@ -55,14 +55,7 @@ class MqttImports:
         kinds = _RETAINED_KINDS if topic == MQTT_RETAINED_TOPIC else _SESSION_KINDS
         if any(key[:1] not in kinds for key, _ in pairs):
             raise InvalidRequest("the shard contains a kind of record that cannot be imported")
-        if self._environment.metadata.image.feature_level < MQTT_MAPS_LEVEL:
-            pairs = [pair for pair in pairs if pair[0][:1] != records.MAPS]
-        # Clients before 0.14.0 send packet IDs; see `ShardTranslation.translate`.
-        restored = [(key, decode_record(key, value)) for key, value in pairs if key[:1] != records.PACKET_ID]
-        keeps_user = self._environment.metadata.image.feature_level >= MQTT_OWNERS_LEVEL
-        restored = [
-            (key, one.stored(keeps_user=keeps_user) if key[:1] == records.RETAINED else one) for key, one in restored
-        ]
+        restored = [(key, decode_record(key, value)) for key, value in pairs]
         # The shard of a session depends on the number of shards, and its queue on that shard's cursors.
         await self.topics[topic].ensure(partitions=mark.partition_count)
         if (count := self._environment.shard_count(topic)) != mark.partition_count:

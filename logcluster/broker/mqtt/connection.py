@@ -130,9 +130,7 @@ class SessionAttachment(Attachment):
         if not future.done():
             future.set_result(response)
 
-    async def connect(
-        self, request: SessionRequest, will: LogMessage | None, author: str, producer: Identity | None
-    ) -> bool:
+    async def connect(self, request: SessionRequest, will: LogMessage | None, author: str, producer: Identity) -> bool:
         """Open the session, and return whether it was present. Raises as `call`."""
         delay_s = 0 if request.will is None else request.will.delay_s
         wanted = self._client_id, self.principal, request.clean_start, request.expiry_s, self._receive_max
@@ -144,12 +142,11 @@ class SessionAttachment(Attachment):
             self.join(subscription)
         return bool(response.codes[0])
 
-    async def use_producer(self, producer: Identity | None) -> None:
+    async def use_producer(self, producer: Identity) -> None:
         """Wait until the shard has stored a later producer epoch. Raises as `call`."""
         if self.has_ended:
             raise MqttError(Reason.SERVER_UNAVAILABLE, "the connection has ended")
-        if producer is not None:
-            await self.call(wire.UseProducer(self.handle, self.next_number(), producer))
+        await self.call(wire.UseProducer(self.handle, self.next_number(), producer))
         self.producer = producer
 
     def publish(self, packet_id: int, message: LogMessage, size_bytes: int, pool: Pool) -> Outcome:

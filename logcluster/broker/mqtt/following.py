@@ -12,7 +12,6 @@ from logcluster.broker.mqtt.feed import Feed, Follower
 from logcluster.broker.mqtt.log_reads import LogReads
 from logcluster.broker.mqtt.log_topics import LogTopics
 from logcluster.broker.mqtt.writer import ShardWriter
-from logcluster.core.metadata.feature_levels import MQTT_MAPS_LEVEL
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.cursors import Block, Cursors, PartitionKey
 from logcluster.core.mqtt.records import CursorsRecord, MapsRecord
@@ -52,7 +51,6 @@ class Following:
         self._topics, self._writer, self._clock = access.topics, writer, access.environment.clock
         self._history_ms = history_ms
         self._saved_ms = 0
-        self._metadata = access.environment.metadata
         self._stored_maps: tuple[TopicMap, ...] = ()
         self._keeps_maps = False
         """False while nothing stored depends on the maps, so that they need no commit of their own."""
@@ -65,7 +63,7 @@ class Following:
 
     def resume(self) -> None:
         """Continue after the last leader, whose maps may have been replaced before it had read all their records."""
-        names = self.cursors.topics
+        names = self.cursors.topics  # release 0.13.0 stored no maps, and neither does a shard without rules
         self._topics.adopt(self._stored_maps or ([TopicMap(names[0])] if len(names) == 1 else []))
         self._keeps_maps = True
         self.start()
@@ -89,7 +87,7 @@ class Following:
         self.progress.notify()
 
     def _maps_to_store(self) -> tuple[TopicMap, ...]:
-        if not self._keeps_maps or self._metadata.image.feature_level < MQTT_MAPS_LEVEL:
+        if not self._keeps_maps:
             return self._stored_maps
         current = self._topics.map
         return current.read_maps if current.rules or current.former else ()
@@ -134,7 +132,5 @@ class Following:
 
     def tick(self) -> None:
         self._writer.note_stored()
-        if self._maps_to_store() != self._stored_maps:  # the feature level has risen
-            self.save()
         if self.cursors.is_unsaved and self._clock.monotonic_ms() - self._saved_ms >= SAVE_INTERVAL_MS:
             self.save()

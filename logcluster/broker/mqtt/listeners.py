@@ -16,7 +16,6 @@ from logcluster.broker.mqtt.bridges import unreceived_changes
 from logcluster.broker.mqtt.frames import FrameQueue
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.broker.mqtt.shares import Shares
-from logcluster.core.metadata.feature_levels import MQTT_ROLLBACK_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.inbox import Inbox
 from logcluster.core.mqtt.readers import Delivery, Reader
@@ -183,10 +182,7 @@ class Listeners:
             probe("mqtt.session.fenced")
             link.end(request.handle, taken_over())
         elif isinstance(request, wire.Publish):
-            may_store = self.shard.environment.metadata.image.feature_level >= MQTT_ROLLBACK_LEVEL
-            sessions.publish(
-                session, request.packet_id, request.message, stamp_ms(self._clock), respond, stores_checksum=may_store
-            )
+            sessions.publish(session, request.packet_id, request.message, stamp_ms(self._clock), respond)
         elif isinstance(request, wire.Release):
             code = (
                 Reason.SUCCESS if sessions.release(session, request.packet_id) else Reason.PACKET_IDENTIFIER_NOT_FOUND

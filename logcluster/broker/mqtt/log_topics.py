@@ -12,7 +12,6 @@ from logcluster.broker.mqtt.restoring import is_being_restored
 from logcluster.broker.relay.carriers import LogPartition
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
-from logcluster.core.metadata.feature_levels import CATALOG_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.named_queues import check_automatic_topic
 from logcluster.core.mqtt.cursors import LogTopic
@@ -32,7 +31,7 @@ CACHED_ROUTES_MAX: Final = 50_000
 """A route counts once, and once more for every 100 bytes of its name."""
 CREATE_PAUSE_MS: Final = 1_000
 FORMER_RULES_MS: Final = 60_000
-LEVEL_WAIT_MS: Final = 2_000
+CREATED_WAIT_MS: Final = 2_000
 
 
 class Route(NamedTuple):
@@ -192,9 +191,6 @@ class LogTopics:
         """
         if self.is_complete:
             return
-        metadata = self._environment.metadata
-        await metadata.wait_until(lambda image: image.feature_level >= CATALOG_LEVEL, timeout_ms=LEVEL_WAIT_MS)
-        metadata.image.check_feature_level(CATALOG_LEVEL, "MQTT sessions")
         await self.create_missing()
         for topic in self._internal:
             await topic.ensure()
@@ -234,5 +230,5 @@ class LogTopics:
             if result.error is not None and not isinstance(result.error, TopicAlreadyExists):
                 raise result.error
         await self._environment.metadata.wait_until(
-            lambda image: all(name in image.topic_ids for name in names), timeout_ms=LEVEL_WAIT_MS
+            lambda image: all(name in image.topic_ids for name in names), timeout_ms=CREATED_WAIT_MS
         )

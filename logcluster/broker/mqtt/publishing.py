@@ -17,7 +17,6 @@ from logcluster.broker.mqtt.ports import Outcome
 from logcluster.broker.relay.carriers import Carrier, LogPartition
 from logcluster.broker.relay.ports import Confirmation
 from logcluster.broker.relay.publishing import Publisher
-from logcluster.core.metadata.feature_levels import MQTT_FENCING_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.messages import QOS_HEADER
 from logcluster.core.mqtt.reasons import MqttError, Reason
@@ -51,8 +50,7 @@ class FencedPublisher:
         self._environment, self._carrier, self._scope = environment, carrier, scope
         self._pool = pool
         self._identity: Identity | None = None
-        self._required: Identity | None = None
-        """What a connection's shard must have stored: `_identity`, or None below `MQTT_FENCING_LEVEL`."""
+        """What a connection's shard must have stored before it publishes."""
         self._publisher: Publisher | None = None
         self._unconfirmed: dict[Confirmation, _Group] = {}
         self._backlogs: dict[SessionAttachment, _Group] = {}
@@ -68,15 +66,10 @@ class FencedPublisher:
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         if self._publisher is not None:
-            self._set_identity(self.current())
             self._publisher.on_metadata(image, delta)
 
-    def _set_identity(self, identity: Identity) -> None:
-        self._identity = identity
-        self._required = identity if self._environment.metadata.image.feature_level >= MQTT_FENCING_LEVEL else None
-
-    async def identity(self) -> Identity | None:
-        """Return what a shard must store before a connection publishes, or None if shards cannot store it yet.
+    async def identity(self) -> Identity:
+        """Return what a shard must store before a connection publishes.
 
         Raises:
             LogClusterError: there is no producer ID.
@@ -84,7 +77,7 @@ class FencedPublisher:
         environment = self._environment
         async with self._opening:
             if self._publisher is None:
-                self._set_identity(Identity(await environment.take_producer_id(), 0))
+                self._identity = Identity(await environment.take_producer_id(), 0)
                 self._publisher = Publisher(
                     self._carrier,
                     metadata=environment.metadata,
@@ -94,11 +87,11 @@ class FencedPublisher:
                     turn_end=environment.turn_end,
                     scope=self._scope,
                 )
-        return self._required
+        return self.current()
 
     def publish(self, sender: SessionAttachment, target: LogPartition, message: Message, user: str) -> Outcome:
         """Append a message. A successful outcome does not apply to a connection that `is_cut_off`."""
-        if self._publisher is None or sender.producer is not self._required or sender in self._backlogs:
+        if self._publisher is None or sender.producer is not self._identity or sender in self._backlogs:
             group = self._backlog_of(sender)
         else:
             confirmation = self._publisher.publish(target, message, user)
@@ -136,7 +129,7 @@ class FencedPublisher:
         for sender, items in repeated.items():
             self._backlogs[sender].items[:0] = items
         if identity == self._identity and identity.epoch < LAST_EPOCH:
-            self._set_identity(identity._replace(epoch=identity.epoch + 1))
+            self._identity = identity._replace(epoch=identity.epoch + 1)
         elif identity == self._identity:
             self.close()
 
@@ -158,7 +151,7 @@ class FencedPublisher:
     async def _catch_up(self, sender: SessionAttachment) -> None:
         error: LogClusterError | MqttError | None = None
         try:
-            while self._publisher is None or sender.producer is not self._required:
+            while self._publisher is None or sender.producer is not self._identity:
                 await sender.use_producer(await self.identity())
         except (LogClusterError, MqttError) as failure:
             error = failure.with_traceback(None)

@@ -19,7 +19,6 @@ from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, RETRY_POLICY,
 from logcluster.broker.mqtt.following import Following, LogAccess
 from logcluster.broker.mqtt.log_reads import offsets_of, positions_of
 from logcluster.broker.mqtt.writer import Pairs, ShardWriter
-from logcluster.core.metadata.feature_levels import MQTT_OWNERS_LEVEL
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.cursors import Block, PartitionKey, RecordCheck
 from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
@@ -125,17 +124,12 @@ class RetainedShard:
             change = topic, b""
             journal.delete(records.RETAINED + topic)
         else:
-            stored = record.stored(keeps_user=bool(record.user) and self._stores_users)
-            change = topic, encode_record(stored)
-            journal.put(records.RETAINED + topic, stored)
+            change = topic, encode_record(record)
+            journal.put(records.RETAINED + topic, record)
         self._recent[topic] = change
         self._sorted = None
         journal.when_stored(partial(self._on_stored, topic, change))
         journal.end()
-
-    @property
-    def _stores_users(self) -> bool:
-        return self._environment.metadata.image.feature_level >= MQTT_OWNERS_LEVEL
 
     def _count_invalid(self, block: Block) -> None:
         if offsets := self._check.invalid_offsets(block, self.following.cursors.offsets[block.key], MESSAGE_BYTES_MAX):

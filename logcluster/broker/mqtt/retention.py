@@ -9,7 +9,6 @@ from typing import Any, Final
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, RETRY_POLICY
 from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.log_reads import offsets_of
-from logcluster.core.metadata.feature_levels import MQTT_RETENTION_LEVEL
 from logcluster.core.metadata.standby_topics import is_read_only
 from logcluster.core.mqtt.cursors import PartitionKey
 from logcluster.model.errors import LogClusterError
@@ -56,7 +55,6 @@ class LogRetention:
         return (
             any(topic.topic_id == key.topic_id for topic in self._topics.topics)
             and self._topics.is_in_use
-            and image.feature_level >= MQTT_RETENTION_LEVEL
             and not is_read_only(image, key.topic_id)
         )
 

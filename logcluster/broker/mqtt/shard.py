@@ -17,7 +17,6 @@ from logcluster.broker.mqtt.payload_sweeper import PayloadSweeper
 from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.catalog.absences import Absences
-from logcluster.core.metadata.feature_levels import MQTT_PAYLOADS_LEVEL
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.budgets import Budgets
@@ -85,7 +84,6 @@ class SessionShard:
         self._sweeper = PayloadSweeper(writer, self._clock, self.spawn)
         payloads = Payloads(
             writer.journal,
-            lambda: access.environment.metadata.image.feature_level >= MQTT_PAYLOADS_LEVEL,
             writer.shard.partition.log.log_end_offset,  # each payload takes up an offset
             self._sweeper.on_saved,
         )

@@ -23,7 +23,6 @@ from logcluster.broker.relay.publishing import Publisher
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
-from logcluster.core.metadata.feature_levels import MQTT_BRIDGES_LEVEL
 from logcluster.core.metadata.standby_topics import check_writable
 from logcluster.core.mqtt.budgets import SUBSCRIPTION_BYTES, check_room, message_bytes
 from logcluster.core.mqtt.messages import USER_PROPERTIES_MAX, Publication, entry_topic, record_headers
@@ -110,8 +109,7 @@ class MqttRequests:
                 raise MqttError(Reason.SERVER_UNAVAILABLE, error.message) from error
             raise
         attachment.receiver = receiver
-        is_bridge = request.is_bridge and self.environment.metadata.image.feature_level >= MQTT_BRIDGES_LEVEL
-        kind = BridgeSession if is_bridge and not self.scope.is_closed else MqttSession
+        kind = BridgeSession if request.is_bridge and not self.scope.is_closed else MqttSession
         return kind(self, caller, attachment, is_present=is_present, expiry_s=request.expiry_s)
 
     def _will(self, caller: Caller, publication: Publication) -> LogMessage | None:

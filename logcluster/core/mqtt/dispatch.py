@@ -92,7 +92,7 @@ class Dispatcher:
     def _copy(self, message: Message, targets: tuple[Target, ...]) -> int:
         """Return the ID of the last session that was served if the step is full before the end, or else 0."""
         is_large = len(targets) >= SHARED_TARGETS_MIN and len(message.body) >= SHARED_BYTES_MIN
-        if is_large and message.qos and self._payloads.is_allowed():
+        if is_large and message.qos:
             return self._share(message, targets)
         plain: list[bytes | None] = [None, None, None]
         last_id = 0

@@ -24,7 +24,6 @@ class Payloads:
     """The shared payloads of the current operation.
 
     Args:
-        is_allowed: whether the feature level permits them.
         first_number: above the number of every stored payload.
         on_saved: called before an operation with payloads ends.
 
@@ -32,10 +31,7 @@ class Payloads:
         entries: the shared entries by their `id`, which is valid because they are kept here.
     """
 
-    def __init__(
-        self, journal: Journal, is_allowed: Callable[[], bool], first_number: int, on_saved: Callable[[], None]
-    ) -> None:
-        self.is_allowed = is_allowed
+    def __init__(self, journal: Journal, first_number: int, on_saved: Callable[[], None]) -> None:
         self.entries: dict[int, tuple[bytes, Reference]] = {}
         self._journal, self._next_number, self._on_saved = journal, first_number, on_saved
         self._open: dict[int, _Payload] = {}

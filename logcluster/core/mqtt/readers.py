@@ -87,7 +87,8 @@ class Reader:
         """Bring the accounts up to date."""
         if self._is_released:  # a report can arrive after a takeover
             return
-        if not 0 <= self.unsent_bytes <= self.size_bytes:  # listeners of 0.13.0 report only finished entries
+        # The reports are inexact, because a listener adds subscription identifiers to shared entries.
+        if not 0 <= self.unsent_bytes <= self.size_bytes:
             self.unsent_bytes = self.size_bytes if self.unsent_bytes > 0 else 0
         contents_bytes = self.unsent_bytes if self.unsent_bytes >= REPORT_BYTES else 0
         if self.direct_bytes >= REPORT_BYTES:

@@ -29,18 +29,14 @@ SUBSCRIPTION: Final = b"b"
 CURSORS: Final = b"c"
 INBOX: Final = b"d"
 PACKET_ID: Final = b"e"
-"""Its value is a `Mark` below `MQTT_ROLLBACK_LEVEL`."""
 LINE: Final = b"f"
 STAGED: Final = b"g"
 GARBAGE: Final = b"h"
 PRODUCER: Final = b"i"
-"""The producer ID and epoch with which a session's connection appends. It needs `MQTT_FENCING_LEVEL`."""
+"""The producer ID and epoch with which a session's connection appends."""
 MAPS: Final = b"j"
-"""It needs `MQTT_MAPS_LEVEL`."""
 WILL_AUTHOR: Final = b"k"
-"""It needs `AUTHORS_LEVEL`."""
 HAS_PAYLOADS: Final = b"l"
-"""Like `HOLDERS` and `PAYLOAD`, it needs `MQTT_PAYLOADS_LEVEL`."""
 CHUNK: Final = b"x"
 """This kind and those after it stay in the store. A new leader loads the others, in the order of their keys."""
 RETAINED: Final = b"y"
@@ -196,10 +192,7 @@ class RetainedRecord(NamedTuple):
     qos: int
     body: bytes
     user: str = ""
-
-    def stored(self, *, keeps_user: bool = True) -> tuple[object, ...]:
-        """Return the fields to encode. `user` needs `MQTT_OWNERS_LEVEL`, and is left out if it is unknown."""
-        return self if self.user and keeps_user else self[:-1]
+    """Empty if unknown. Release 0.13.0 did not store it, and 0.14.0 omitted an empty one."""
 
 
 class RestoreMark(NamedTuple):
@@ -212,9 +205,10 @@ class RestoreMark(NamedTuple):
 
 
 class PacketIdRecord(NamedTuple):
-    """The checksum of the topic and payload of a QoS 2 message that awaits PUBREL, if it is known."""
+    """The checksum of the topic and payload of a QoS 2 message that awaits PUBREL."""
 
     checksum: int | None = None
+    """None for the `Mark` that release 0.13.0 stored."""
 
 
 class Mark(NamedTuple):

@@ -464,16 +464,7 @@ class Sessions:
 
     # QoS 2 from the client
 
-    def publish(
-        self,
-        session: Session,
-        packet_id: int,
-        message: LogMessage,
-        wall_ms: int,
-        waiter: Waiter,
-        *,
-        stores_checksum: bool,
-    ) -> None:
+    def publish(self, session: Session, packet_id: int, message: LogMessage, wall_ms: int, waiter: Waiter) -> None:
         """Take a QoS 2 message, unless it is a repetition. The waiter is called when it is in the log."""
         key, checksum = records.packet_id_key(session.id, packet_id), crc32(message.value, crc32(message.key + b"\0"))
         # Other contents mean that the client has restarted without its state, or that the shard was rolled back.
@@ -496,7 +487,7 @@ class Sessions:
                 self._budgets.qos2.add(user, PACKET_ID_BYTES)
             session.packet_ids[packet_id] = staged
             self._checksums[key] = checksum
-            self._journal.put(key, PacketIdRecord(checksum) if stores_checksum else Mark())
+            self._journal.put(key, PacketIdRecord(checksum))
             self._journal.end()
         if staged is None:
             waiter(None)

@@ -84,7 +84,7 @@ def split_share(text: bytes) -> tuple[bytes | None, bytes]:
         name, _, text = text[len(SHARE_PREFIX) :].partition(b"/")
         if has_wildcard(name) or _text_problem(name) is not None:
             raise MqttError(Reason.TOPIC_FILTER_INVALID, "the share name is empty, too long or contains a wildcard")
-        if _is_system(text):  # older brokers could not serve it
+        if _is_system(text):
             raise MqttError(Reason.TOPIC_FILTER_INVALID, "topics under $SYS cannot be shared")
     check_filter(text)
     return name, text
@@ -134,7 +134,7 @@ class TopicMap(NamedTuple):
                 if not separator:
                     raise ValueError(f"{rule!r} is not of the form FILTER=TOPIC")
                 check_filter(topic_filter.encode())
-                if _is_system(topic_filter.encode()):  # older brokers could not read the setting
+                if _is_system(topic_filter.encode()):
                     raise ValueError("topics under $SYS cannot be mapped")
                 rules.append((topic_filter.encode(), topic))
             parsed = cls(default, tuple(rules))

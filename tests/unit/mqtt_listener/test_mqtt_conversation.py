@@ -345,7 +345,7 @@ async def test_a_full_socket_pauses_the_session_and_takes_only_what_is_on_its_wa
     wire.connection.pause_writing()
     session.offer(*[(0, False, entry(bytes(KIB), 0))] * 500)
     assert (len(await wire.send()), session.is_paused) == (500, True)
-    wire.get_write_buffer_size = lambda: 8 * MIB  # a shard of 0.13.0 does not pause
+    wire.get_write_buffer_size = lambda: 8 * MIB  # the shards have not seen the pause yet
     session.offer((0, False, entry(b"", 0)))
     assert not await wire.send()
     wire.get_write_buffer_size = lambda: 0

@@ -127,7 +127,7 @@ class ShardTranslation:
                 return None
             case RetainedRecord():
                 return self._retained(record)
-        # Older backups have packet IDs. If a client released one after the cut, it would suppress a new message.
+        # Backups of 0.13.0 have packet IDs. One that a client released after the cut would suppress a new message.
         return None if key[:1] == records.PACKET_ID else record
 
     def _restored(self, topic_id: bytes, partition: int) -> RestoredPartition | None:
@@ -235,8 +235,7 @@ class MqttRestore:
                 elif (record := translation.translate(key, decode_record(key, value))) is not None:
                     counts[_COUNTED[name]] += key[:1] in (records.SESSION, records.RETAINED)
                     self.expired_count += sum(is_expired(entry, wall_ms) for entry in _entries(record))
-                    stored = record.stored() if isinstance(record, RetainedRecord) else record
-                    await importer.add(shard, [(key, encode_record(stored))], header=header)
+                    await importer.add(shard, [(key, encode_record(record))], header=header)
             await importer.flush()
             for mark in marks:
                 complete = encode_record(mark._replace(stage="complete"))
