@@ -14,7 +14,6 @@ from logcluster.model.errors import (
     Disconnected,
     PreconditionFailed,
     QueueFull,
-    UnsupportedVersion,
 )
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.rights import AclOperation
@@ -226,16 +225,6 @@ def test_clients_declare_the_default_type_of_their_virtual_host():
             assert queue.arguments.get("x-queue-type") == kind
 
     Cluster().run(scenario)
-
-
-def test_below_level_4_nothing_new_is_stored():
-    async def script(east, _):
-        with pytest.raises(UnsupportedVersion, match="level 4"):
-            await east.admin.routing.set_policy(policy(max_length=1))
-        with pytest.raises(UnsupportedVersion, match="level 4"):
-            await east.admin.routing.declare_queue(NamedQueue(name="q", arguments={"x-consumer-timeout": 1}))
-
-    standby_pair.play(script, feature_level_max=3)
 
 
 def test_policies_move_with_the_primary_there_and_back():

@@ -84,11 +84,6 @@ def cut_polls(broker):
     return lambda: setattr(follower, "_poll", poll)
 
 
-def test_below_level_3_the_catalog_is_refused():
-    with pytest.raises(errors.UnsupportedVersion, match="feature level 3"):
-        play(None, feature_level_max=2)
-
-
 def test_the_life_of_a_queue():
     async def script(world, admin, *brokers):
         first, second, third = brokers

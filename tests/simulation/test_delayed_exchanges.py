@@ -17,7 +17,6 @@ from logcluster.model.errors import (
     PreconditionFailed,
     ReservedName,
     TopicAuthorizationFailed,
-    UnsupportedVersion,
 )
 from logcluster.model.rights import AclOperation, QuotaKey
 from logcluster.model.routing import entries
@@ -154,9 +153,6 @@ async def test_the_holding_queue_is_hidden_and_exists_only_with_its_exchange(sce
     for invalid in (delayed(), delayed("x" * 240), delayed("x", "x-delayed-message")):
         with pytest.raises(PreconditionFailed):
             await routing.declare_exchange(invalid)
-    scene.patch("logcluster.broker.catalog.client.PLUGIN_EXCHANGES_LEVEL", 99)
-    with pytest.raises(UnsupportedVersion):
-        await routing.declare_exchange(entries.Exchange(name="x", type="x-consistent-hash"))
     assert (await routing.definitions()).exchanges == ()
 
 

@@ -22,10 +22,9 @@ from logcluster.core.catalog import validation
 from logcluster.core.catalog.cloud_entries import Alter, CloudChange, CloudEntry, Create, Delete
 from logcluster.core.catalog.equivalence import check_access, check_same_exchange, check_same_queue, queue_type_of
 from logcluster.core.catalog.leases import LEASE_MS
-from logcluster.core.catalog.policies import DEFAULT_QUEUE_TYPE, POLICIES_LEVEL, default_type_policy, with_default_type
+from logcluster.core.catalog.policies import DEFAULT_QUEUE_TYPE, default_type_policy, with_default_type
 from logcluster.core.catalog.records import CATALOG_KEY, Entry, VirtualHost, key_of
 from logcluster.core.catalog.rules import CATALOG_LIMIT
-from logcluster.core.metadata.feature_levels import CATALOG_CREATORS_LEVEL, CATALOG_LEVEL, PLUGIN_EXCHANGES_LEVEL
 from logcluster.core.metadata.named_queues import check_not_standby
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, RequestTimedOut
 from logcluster.model.routing.entries import (
@@ -47,7 +46,6 @@ from logcluster.wire.catalog_records import encode_entry, position_from_proto
 from logcluster.wire.gen.logcluster.internal.v1 import catalog_pb2 as pb, catalog_pb2_grpc
 
 TIMEOUT_MS: Final = 30_000
-LEVEL_WAIT_MS: Final = 2_000
 PAUSE_MS: Final = 500
 RELEASED_OWNERS_MAX: Final = 10_000
 USER_CHANGES_MAX: Final = 500
@@ -125,11 +123,8 @@ class CatalogClient:
         await self.follower.wait_until_current(TIMEOUT_MS)
 
     async def _create(self) -> None:
-        """Create the catalog's topic. A new cluster needs a moment to register its brokers and raise its level."""
+        """Create the catalog's topic. A new cluster needs a moment to register its brokers."""
         deadline_ms = self._clock.monotonic_ms() + TIMEOUT_MS
-        await self._metadata.wait_until(lambda image: image.offset > 0, timeout_ms=TIMEOUT_MS)
-        await self._metadata.wait_until(lambda image: image.feature_level >= CATALOG_LEVEL, timeout_ms=LEVEL_WAIT_MS)
-        self._metadata.image.check_feature_level(CATALOG_LEVEL, "exchanges and named queues")
         while not self._topic.exists:
             try:
                 await self._topic.ensure()
@@ -158,8 +153,6 @@ class CatalogClient:
         elif isinstance(stored := self._settled(exchange), Exchange) and self._is_complete(stored):
             check_same_exchange(exchange, stored)
         else:
-            if exchange.type.startswith("x-"):
-                self._metadata.image.check_feature_level(PLUGIN_EXCHANGES_LEVEL, f"exchanges of type {exchange.type}")
             if owner is not None and exchange.type == DELAYED_MESSAGE:
                 check_not_standby(self._metadata.image, holding_topic(exchange))
             await self._change(Change(declare_exchange=entries.exchange_to_proto(exchange), author=exchange.author))
@@ -182,8 +175,6 @@ class CatalogClient:
             self._declaring.add(queue.owner)
             self._released.pop(queue.owner, None)
         await self.ready()
-        if "x-consumer-timeout" in queue.arguments:
-            self._metadata.image.check_feature_level(POLICIES_LEVEL, "consumer timeouts")
         if owner is not None:
             queue = self._with_default_type(queue)
         current = self._settled(queue)
@@ -246,7 +237,6 @@ class CatalogClient:
 
     async def change_policies(self, stored: Sequence[Policy], deleted: Sequence[Policy]) -> None:
         await self.ready()
-        self._metadata.image.check_feature_level(POLICIES_LEVEL, "AMQP policies")
         policies = Change.ChangePolicies(
             stored=map(entries.policy_to_proto, stored), deleted=map(entries.policy_to_proto, deleted)
         )
@@ -312,7 +302,7 @@ class CatalogClient:
         if (asker := entries.owner_to_proto(owner)) is not None:
             request.owner.CopyFrom(asker)
         has_share = bool(self._user) and self._pools.has_shares()
-        if has_share and self._metadata.image.feature_level >= CATALOG_CREATORS_LEVEL:
+        if has_share:
             request.user = self._user
         deadline_ms = self._clock.monotonic_ms() + TIMEOUT_MS
         slots = self._changing.setdefault(self._user, asyncio.Semaphore(USER_CHANGES_MAX)) if has_share else None

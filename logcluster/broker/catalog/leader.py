@@ -20,7 +20,6 @@ from logcluster.core.catalog.rules import CatalogRules
 from logcluster.core.catalog.state import CatalogState
 from logcluster.core.controller.user_shares import LIMIT, UserShare
 from logcluster.core.metadata.image import MetadataDelta
-from logcluster.core.metadata.named_queues import check_leader_epoch
 from logcluster.model.cloud.queues import TOPIC_PREFIX, CloudAttributes
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
@@ -223,8 +222,6 @@ class CatalogLeader:
         if current is not None and current.id == queue.id and current.topic_id is not None:
             if current.options.expires_ms != queue.options.expires_ms:
                 raise PreconditionFailed(f"a policy has changed the expiry of queue '{queue.name}'", hint="")
-            if (topic := self._metadata.image.topics.get(current.topic_id)) is not None:
-                check_leader_epoch(topic, leader_epoch)  # a controller before 0.14.0 ignores the condition
             await self._topics.delete([TopicRemoval(current.topic, current.topic_id)], leader_epoch_max=leader_epoch)
 
     async def _delete_virtual_host(self, name: str) -> None:

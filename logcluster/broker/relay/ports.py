@@ -124,8 +124,7 @@ class Consuming(Protocol):
     async def delete_if(self, queue: NamedQueue, *, empty: bool, unused: bool) -> None:
         """Have the leader check a queue and delete it in one step. Raises `PreconditionFailed`.
 
-        The caller must also delete the queue from the catalog: this does nothing for a light queue, on a standby, or
-        if the leader runs release 0.13.0.
+        The caller must also delete the queue from the catalog: this does nothing for a light queue or on a standby.
         """
 
     async def purge(self, queue: NamedQueue) -> int:
