@@ -28,8 +28,6 @@ from logcluster.wire.status import error_from_rpc
 
 Response = TypeVar("Response")
 
-MESSAGING_LEVEL: Final = 4
-"""An older broker would run a delegated call with the permissions of a node."""
 TOPIC_WAIT_MS: Final = 2_000
 """A topic may just have been created through another broker."""
 
@@ -63,9 +61,6 @@ class Backend:
         self.access.check(caller, Operation.CONNECT)
         if self.is_stopping:
             raise BrokerNotAvailable("the broker is shutting down")
-        if self.image().feature_level < MESSAGING_LEVEL:
-            self.check_current()
-            self.image().check_feature_level(MESSAGING_LEVEL, "calls of MessagingService")
 
     def check_current(self) -> None:
         """Send the client to another broker, instead of refusing it because of metadata that may be outdated."""

@@ -8,8 +8,6 @@ from typing import Final, NamedTuple
 
 from logcluster.model.caller import Caller
 
-AUTHORS_LEVEL: Final = 4
-"""The feature level from which authors are stored. Older brokers would neither keep nor check them."""
 AUTHORS_SEPARATOR: Final = "\n"
 """An AMQP definition has an author for each user who has declared it."""
 

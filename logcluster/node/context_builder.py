@@ -26,7 +26,6 @@ from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt.topics import TopicMap
 from logcluster.core.replication.producer_budget import ProducerBudget
-from logcluster.model.authors import AUTHORS_LEVEL
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
 from logcluster.node.component import Components
@@ -173,8 +172,6 @@ class ContextBuilder:
 
     def _access(self, rights: Callable[[], RightsImage | None]) -> Access:
         access, settings = self._security.access(rights), self._environment.settings
-        loader = self._broker.loader
-        access.stores_authors = lambda: loader.image.feature_level >= AUTHORS_LEVEL
         access.on_deferred_denial = Refusals(self._environment.clock).note_deferred
 
         def follow_mqtt(_section: object = None) -> None:

@@ -57,8 +57,6 @@ async def test_an_author_is_judged_by_its_address_its_roles_and_its_user(teams):
     assert allowed() == authors[:2]
     await admin.delete_acls(principal="Role:writer")
     assert allowed() == [""]
-    with mock.patch("logcluster.node.context_builder.AUTHORS_LEVEL", 99):
-        assert access.author_of(BOB) == ""
 
 
 @with_teams()

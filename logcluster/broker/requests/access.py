@@ -171,8 +171,6 @@ class Access:
         self._mqtt_decision_bytes = 0
         self.mqtt_topics: frozenset[str] = frozenset()
         """The topics that store MQTT messages. Set by the node."""
-        self.stores_authors: Callable[[], bool] = lambda: True
-        """Returns whether the feature level allows that. Set by the node."""
         self.on_deferred_denial: Callable[[Caller, str, str], None] = lambda *_: None
         """Called with the author, the kind of write and the resource. Set by the node."""
 
@@ -215,7 +213,7 @@ class Access:
 
     def author_of(self, caller: Caller) -> str:
         """Return what to store with a deferred write of a caller whose request has passed `check`."""
-        if caller.is_node or self._authorizer.is_open or not self.stores_authors():
+        if caller.is_node or self._authorizer.is_open:
             return ""
         return encode_author(caller, is_user=self._authorizer.has_user(caller.principal))
 
