@@ -63,7 +63,7 @@ class Groups(Component):
             topic=self.topic,
             topics=topics,
             end_offsets=EndOffsets(context.replicas, context.channels, context.image),
-            classic=ClassicMembers(coordinator, self.runtime, image=context.image, random_id=context.entropy.random_id),
+            classic=ClassicMembers(coordinator, self.runtime, random_id=context.entropy.random_id),
             clock=clock,
             add_to_transaction=context.add_to_transaction,
             sweep_interval_ms=section.offsets_retention_check_interval_ms,

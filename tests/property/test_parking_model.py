@@ -49,7 +49,6 @@ class Partition:
             random=lambda: 0,
             now_ms=self.now_ms,
         )
-        self.core.parking.is_enabled = True
         self.core.open_session("s")
 
     def read(self, count=10**6):
@@ -252,13 +251,13 @@ def test_a_worker_can_settle_a_record_whose_recall_was_not_stored():
 
 
 @pytest.mark.parametrize("has_failed_write", [False, True])
-def test_a_record_that_is_recalled_before_its_parking_is_stored_is_not_removed(has_failed_write):
+def test_a_record_that_is_recalled_before_its_parking_is_stored_is_not_removed(has_failed_write, monkeypatch):
     partition = Partition([None] * 3, [10_000] * 3)
     core = partition.core
-    core.parking.is_enabled = False
-    partition.read()
-    partition.write()
-    core.parking.is_enabled = True
+    with monkeypatch.context() as patch:  # so that the records are first stored one by one
+        patch.setattr(parking, "RESIDENT_COUNT_MAX", 3)
+        partition.read()
+        partition.write()
     assert core.parking.sweep(WALL_MS)
     if has_failed_write:
         core.take_change()

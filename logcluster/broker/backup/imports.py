@@ -31,7 +31,6 @@ from logcluster.core.coordinators.schedules.records import (
 )
 from logcluster.core.coordinators.transactions.prepared import check_token
 from logcluster.core.coordinators.transactions.records import ContentRecord, PreparedRecord
-from logcluster.core.metadata.feature_levels import PARKING_LEVEL
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import accepts_import, require_following
 from logcluster.core.mqtt.records import RestoreMark
@@ -142,7 +141,6 @@ class StateImports:
             if any(history.value is None or history.value.transaction is not None for history in histories):
                 raise InvalidRequest("a restored queue record must not belong to a transaction")
             for page in [history.value for history in histories if history.value and history.value.page]:
-                self._image().check_feature_level(PARKING_LEVEL, "queues with parked records")
                 stored_offsets(page)  # raises for a damaged page
             return lambda queue, _now_ms, wall_ms: restore_queue(queue, progress, histories, wall_ms)
         if topic == SCHEDULE_TOPIC:

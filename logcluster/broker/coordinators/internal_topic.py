@@ -127,6 +127,7 @@ class InternalTopic:
         """
         if self._exists(self._metadata.image):
             return
+        self._metadata.image.check_loaded()  # the replication factor depends on the brokers that it lists
         async with self._lock:
             if self._exists(self._metadata.image):
                 return

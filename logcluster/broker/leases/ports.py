@@ -48,8 +48,7 @@ class Leases(Protocol):
     """Reaches the leaders of a queue from any broker.
 
     Calls wait up to 30 seconds for a leader, and return when their effect is stored. They raise `UnknownTopicId` if the
-    topic was deleted, and `UnsupportedVersion` below feature level 3. The caller checks the limits of `model.limits`.
-    If a call is cancelled, it may have taken effect.
+    topic was deleted. The caller checks the limits of `model.limits`. If a call is cancelled, it may have taken effect.
     """
 
     async def receive(

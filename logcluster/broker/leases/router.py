@@ -18,7 +18,6 @@ from logcluster.broker.leases.polls import Polls
 from logcluster.broker.leases.ports import LeasedQueue, LeasedRecord, StoredOnce
 from logcluster.broker.metadata.pauses import PauseDetector
 from logcluster.broker.peers import Peers, RetryPolicy
-from logcluster.core.metadata.feature_levels import LEASES_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.queues.attempts import attempt_of
@@ -357,7 +356,6 @@ class LeaseRouter:
         """Call a partition's leader, with retries. An interruptible call stops waiting for a broker that is fenced."""
         remote = partial(self._call_until_fenced, name) if is_interruptible else self._call_remotely
         topic_id = TopicId(name.topic_id)
-        self._image().check_feature_level(LEASES_LEVEL, "leases and message IDs")
 
         def is_retriable(error: LogClusterError) -> bool:
             if not error.definite and on_unknown_outcome is not None:

@@ -13,7 +13,6 @@ import grpc
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.metadata.pauses import PauseDetector, late_request
 from logcluster.core.coordinators.coverage import check_complete
-from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import (
     LeaderNotAvailable,
@@ -101,8 +100,6 @@ class AllQueues:
         return found
 
     async def _list(self, group: str, timeout_ms: int) -> list[Any]:
-        if self._image().feature_level < QUEUES_LEVEL:
-            return []
         return await self._ask(lambda stub: stub.ListQueues, pb.ListQueuesRequest(group=group), timeout_ms)
 
     async def describe(self, group: str, topics: Collection[str], *, timeout_ms: int) -> GroupFacts:

@@ -97,8 +97,7 @@ class QueueBudget:
             self.reached_limit = WAITING_LIMIT
         else:
             self.reached_limit = ""
-        # Without parking, the limit is so low that ordinary backlogs reach it.
-        is_served = core.parking.is_enabled and (core.has_sessions or core.leases.key)
+        is_served = core.has_sessions or core.leases.key
         self._refuse_owner(is_refused=bool(self.reached_limit and self._loaded_bytes and is_served))
 
     def _refuse_owner(self, *, is_refused: bool) -> None:

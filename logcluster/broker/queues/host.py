@@ -21,7 +21,6 @@ from logcluster.broker.queues.transactions import QueueTransactions
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.requests.partitions import NamesPartition, PartitionFinder, find_partition
 from logcluster.broker.requests.pools import Pools
-from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.named_queues import refuse_named_queue
 from logcluster.core.metadata.registrations import PartitionRegistration
@@ -62,7 +61,7 @@ class LocalQueues:
         policy_of: returns a group's delivery policy according to the newest metadata.
         random: returns a number from 0 to 1.
         letters: the dead-letter topics.
-        add_to_transaction: contacts a transaction's coordinator. With None, transactional accepts are rejected.
+        add_to_transaction: contacts a transaction's coordinator.
         idle_ms_max: a queue without workers is abandoned after this time.
     """
 
@@ -78,7 +77,7 @@ class LocalQueues:
         disk: DiskExecutor,
         random: Callable[[], float],
         letters: DeadLetterTopics,
-        add_to_transaction: AddToTransaction | None = None,
+        add_to_transaction: AddToTransaction,
         idle_ms_max: int = IDLE_MS_MAX,
         may_be_fenced: Callable[[], bool] = lambda: False,
         was_paused: Callable[[], bool] = lambda: False,
@@ -413,7 +412,6 @@ class LocalQueues:
     def open(self, group: str, item: NamesPartition, user: str = "") -> QueuePartitionDriver:
         """Return a group's queue in a partition, and create it if it is missing. Raises as `leadership` does."""
         leadership = self.leadership(item)
-        self._image().check_feature_level(QUEUES_LEVEL, "queues")
         return self._group_for(group, user, leadership).open(leadership)
 
     # -- workers -------------------------------------------------------------------------------------------------
@@ -422,13 +420,13 @@ class LocalQueues:
         """Let a worker take part, or go on.
 
         Raises:
-            LogClusterError: as `MetadataImage.check_feature_level`.
+            CoordinatorNotAvailable: this broker has not loaded the metadata yet.
             UnknownTopicOrPartition: none of the topics exists.
             LeaderNotAvailable: the group is that of a named queue that is being deleted.
             LogClusterError: as `GroupSessions.open`.
         """
         image = self._image()
-        image.check_feature_level(QUEUES_LEVEL, "queues")
+        image.check_loaded()
         topic_ids = dict.fromkeys(image.topic_ids[topic] for topic in request.topics if topic in image.topic_ids)
         if not topic_ids:
             raise UnknownTopicOrPartition(topic=request.topics[0])

@@ -26,7 +26,6 @@ from logcluster.broker.queues.state_writer import RETRY_PAUSE_MS, STATE_TIMEOUT_
 from logcluster.broker.queues.timer import DeadlineTimer
 from logcluster.broker.queues.window import Portion
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.core.metadata.feature_levels import PARKING_LEVEL
 from logcluster.core.queues.deliveries import Acquired, Refusal, Settlement, by_delivery_count
 from logcluster.core.queues.ended_records import Decision
 from logcluster.core.queues.lease_runs import consecutive
@@ -187,7 +186,6 @@ class QueuePartitionDriver:
             first_partition_count=beginning.first_partition_count,
             idle_ms_max=environment.idle_ms_max,
         )
-        self._allow_parking(core)
         self._charge(core)
         self._expiry.resume(core)
         self._follow_time(core)
@@ -371,7 +369,6 @@ class QueuePartitionDriver:
         if self._copier is not None:
             self._copier.retry_postponed()
         if (core := self.core) is not None and not (core.is_empty and self.budget.is_idle):
-            self._allow_parking(core)
             if core.parking.sweep(self._environment.clock.now_ms()) or core.parked.count or core.pressure:
                 self._touch()
             self._charge(core)
@@ -380,9 +377,6 @@ class QueuePartitionDriver:
     def _charge(self, core: QueuePartitionState) -> None:
         indexes_bytes = self.reader.gaps.size_bytes + self.reader.delays.size_bytes
         self.budget.charge(core, indexes_bytes + (0 if self.limit is None else self.limit.size_bytes))
-
-    def _allow_parking(self, core: QueuePartitionState) -> None:
-        core.parking.is_enabled |= self._environment.image().feature_level >= PARKING_LEVEL
 
     def set_policy(self, policy: QueuePolicy) -> None:
         """The group's settings have changed."""

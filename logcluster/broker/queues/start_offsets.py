@@ -14,7 +14,6 @@ from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
 from logcluster.broker.queues.truncation import cut_to, known_end_offset
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.core.metadata.feature_levels import QUEUE_BEGINNINGS_LEVEL
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePartitionKey, QueuePolicy, StoredQueue
 
@@ -45,18 +44,16 @@ async def find_beginning(queue: QueuePartitionKey, policy: QueuePolicy, environm
         LogClusterError: the state of the other partitions cannot be read now.
     Cancellation: atomic.
     """
-    image = environment.image()
-    topic = image.topics.get(queue.topic_id)
+    topic = environment.image().topics.get(queue.topic_id)
     count = max(queue.partition + 1, 0 if topic is None else len(topic.partitions))
     if policy.start == "earliest":
         return Beginning(is_at_end=False, first_partition_count=count)
-    if image.feature_level >= QUEUE_BEGINNINGS_LEVEL:
-        for partition in range(min(queue.partition, PARTITIONS_ASKED_MAX)):
-            other = queue._replace(partition=partition)
-            progress = await environment.states.progress_of(other, timeout_ms=STATE_TIMEOUT_MS)
-            if progress is not None:
-                # The count is 0 for a queue that began under release 0.2.0: then no record is skipped.
-                count = min(count, progress.first_partition_count)
+    for partition in range(min(queue.partition, PARTITIONS_ASKED_MAX)):
+        other = queue._replace(partition=partition)
+        progress = await environment.states.progress_of(other, timeout_ms=STATE_TIMEOUT_MS)
+        if progress is not None:
+            # The count is 0 for a queue that began under release 0.2.0: then no record is skipped.
+            count = min(count, progress.first_partition_count)
     return Beginning(is_at_end=queue.partition < count, first_partition_count=count)
 
 

@@ -19,7 +19,6 @@ from logcluster.model.errors import (
     OffsetNotAvailable,
     RequestTimedOut,
     TransactionAborted,
-    UnsupportedVersion,
 )
 from logcluster.model.probes import probe
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
@@ -44,10 +43,10 @@ class QueueTransactions:
     """The transactional accepts of the queues on one broker.
 
     Args:
-        add_to_transaction: contacts a transaction's coordinator. With None, transactional accepts are rejected.
+        add_to_transaction: contacts a transaction's coordinator.
     """
 
-    def __init__(self, add_to_transaction: AddToTransaction | None, *, clock: Clock) -> None:
+    def __init__(self, add_to_transaction: AddToTransaction, *, clock: Clock) -> None:
         self._add_to_transaction = add_to_transaction
         self._clock = clock
         self._enrolments: dict[QueuePartitionDriver, dict[Enrolment, None]] = {}
@@ -87,8 +86,6 @@ class QueueTransactions:
 
     async def _enrol(self, queue: QueuePartitionDriver, transaction: TransactionIdentity, *, timeout_ms: int) -> None:
         """Return when the coordinator knows the queue, and has not ended the transaction since."""
-        if self._add_to_transaction is None:
-            raise UnsupportedVersion("this broker does not support accepting records in a transaction")
         enrolment = Enrolment(transaction)
         self._enrolments.setdefault(queue, {})[enrolment] = None
         try:

@@ -32,14 +32,9 @@ PARKED_AT_ONCE_MAX: Final = 25_000
 
 
 class Parking:
-    """Moves the records of one queue partition between its backlog and its pages.
-
-    Attributes:
-        is_enabled: every broker can read pages.
-    """
+    """Moves the records of one queue partition between its backlog and its pages."""
 
     def __init__(self, backlog: Backlog, locks: AcquisitionLocks, read_ahead: ReadAhead, ended: EndedRecords) -> None:
-        self.is_enabled = backlog.parked.count > 0
         self._backlog = backlog
         self._locks = locks
         self._read_ahead = read_ahead
@@ -84,7 +79,7 @@ class Parking:
     def sweep(self, wall_ms: int) -> bool:
         """Park retries and the records behind a stuck one, and return whether there were any. Call it every second."""
         backlog, count_max = self._backlog, self._resident_count_max
-        if not self.is_enabled or not (backlog.delayed or backlog.order.waiting or backlog.parked.count):
+        if not (backlog.delayed or backlog.order.waiting or backlog.parked.count):
             return False
         chosen: list[int] = []
         if len(backlog.delayed) + len(backlog.pending_delays) > count_max:

@@ -227,7 +227,7 @@ class QueuePartitionState:
         delays = [item for item in delays if item[0] >= read_offset and not self._backlog.is_passed(item[0])]
         if self.priorities is not None:  # the index ignores these records, so that none is taken before it is read
             self._backlog.priorities.update((offset, priority) for offset, _, priority in delays if priority)
-        if (delays or self.parked.keys.count) and self.parking.is_enabled:
+        if delays or self.parked.keys.count:
             times, expiry_times = {offset: at_ms for offset, at_ms, _ in delays if at_ms > wall_ms}, dict(expiries)
             parked = self.parking.park_unread(offsets, key_hashes, expiry_times, times, wall_ms)
             key_hashes = [key for offset, key in zip(offsets, key_hashes, strict=True) if offset not in parked]

@@ -93,13 +93,3 @@ def test_a_queue_that_nobody_reads_refuses_nothing(run, change):
         assert not await scene.send(ANN)
 
     run(scenario)
-
-
-def test_nothing_is_refused_before_records_can_be_parked(run, monkeypatch):
-    monkeypatch.setattr("logcluster.broker.queues.partition_driver.PARKING_LEVEL", 99)
-    monkeypatch.setattr("logcluster.core.queues.read_ahead.KEPT_COUNT_MAX", 50)
-
-    async def scenario(scene):
-        assert not await scene.send(ANN)
-
-    run(scenario)

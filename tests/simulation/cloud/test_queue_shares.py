@@ -102,9 +102,10 @@ def test_a_queue_that_is_short_of_memory_delivers_past_its_delays():
 
 @pytest.mark.parametrize("limit", ["share", "parked", "tracked"])
 def test_producers_are_refused_while_too_many_messages_wait(monkeypatch, limit):
-    monkeypatch.setattr("logcluster.core.queues.parking.RESIDENT_COUNT_MAX", 1)
-    if limit == "tracked":
-        monkeypatch.setattr("logcluster.broker.queues.partition_driver.PARKING_LEVEL", 99)
+    if limit == "tracked":  # so that none is parked
+        monkeypatch.setattr("logcluster.core.queues.parking.RESIDENT_COUNT_MIN", 50)
+    else:
+        monkeypatch.setattr("logcluster.core.queues.parking.RESIDENT_COUNT_MAX", 1)
     name = {"share": "PARKED_SIZE_BYTES_MIN", "parked": "PARKED_SIZE_BYTES_MAX", "tracked": "KEPT_COUNT_MAX"}[limit]
     monkeypatch.setattr(read_ahead, name, {"share": 500, "parked": 1_500, "tracked": 50}[limit])
 

@@ -16,8 +16,7 @@ from logcluster.core.coordinators.groups.classic_requests import (
 )
 from logcluster.core.coordinators.groups.coordinator import GroupCoordinator
 from logcluster.core.coordinators.groups.requests import GroupSettings, Topics
-from logcluster.core.metadata.feature_levels import CLASSIC_GROUPS_LEVEL
-from logcluster.core.metadata.records import FeatureLevelRecord, TopicRecord
+from logcluster.core.metadata.records import TopicRecord
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.runtime.entropy import SeededEntropy
@@ -37,9 +36,7 @@ class Scene:
         coordinator = GroupCoordinator(GroupSettings(initial_rebalance_delay_ms=200), lambda: cast(Topics, None))
         self.broker = broker
         self.runtime = broker.build(coordinator, GroupRecordCodec())
-        self.members = ClassicMembers(
-            coordinator, self.runtime, image=lambda: broker.image, random_id=SeededEntropy(1).random_id
-        )
+        self.members = ClassicMembers(coordinator, self.runtime, random_id=SeededEntropy(1).random_id)
         self.runtime.start()
         broker.runtimes.append(self.runtime)
         partition = make_partition(broker.clock, topic=GROUP_TOPIC, topic_id=GROUPS_ID)
@@ -100,10 +97,8 @@ def begin(call: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
 
 
 @asynccontextmanager
-async def scene(*, is_upgraded: bool = True) -> AsyncIterator[Scene]:
+async def scene() -> AsyncIterator[Scene]:
     async with running() as broker:
-        if is_upgraded:
-            broker.learn(FeatureLevelRecord(feature_level=CLASSIC_GROUPS_LEVEL))
         played = Scene(broker)
         played.roles.lead(1)
         await played.follow_up()

@@ -20,7 +20,7 @@ from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.typed_records import Unpacker
-from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import PartitionRecord, TopicRecord
 from logcluster.core.queues.deliveries import Refusal, Settlement
@@ -221,7 +221,6 @@ class QueueBroker:
         self.others = {partition.index: (partition, Roles(partition)) for partition in others}
         self.policy = QueuePolicy(**policy)
         self.epoch = 0
-        self.feature_level = QUEUES_LEVEL
         self.image: MetadataImage = EMPTY
         self.turns = LoopBudget()
         self.connections: dict[str, Connection] = {}
@@ -305,7 +304,7 @@ class QueueBroker:
         ]
         records = [TopicRecord(name=TOPIC, topic_id=TOPIC_ID), *registrations]
         image, delta = EMPTY.apply(records, offset=self.epoch, term=1)
-        self.image = image = replace(image, feature_level=self.feature_level)
+        self.image = image = replace(image, feature_level=FEATURE_LEVEL_MAX)
         self.queues.on_metadata(image, delta)
 
     def produce(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,7 +12,6 @@ from state_bench import change
 from support.broker.coordinator_bench import in_virtual_time
 
 from logcluster.broker.coordinators.queues.state_client import QueueStates
-from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import EMPTY
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
@@ -22,7 +20,6 @@ from logcluster.model.errors import (
     LogClusterError,
     NotCoordinator,
     RequestTimedOut,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicId
 from logcluster.model.queues import QueuePartitionKey, StoredQueue
@@ -41,7 +38,6 @@ class Keeper:
     def __init__(self, *answers: LogClusterError) -> None:
         self.answers = list(answers)
         self.asked: list[int] = []
-        self.image = replace(EMPTY, offset=7, feature_level=QUEUES_LEVEL)
 
     async def write(self, *_: Any, timeout_ms: int) -> None:
         self.asked.append(timeout_ms)
@@ -63,7 +59,7 @@ class Keeper:
         topic: Any = SimpleNamespace(coordinator_of=place, ensure=self.ensure, name="__queue_state")
         local: Any = self
         channels: Any = None
-        return QueueStates(topic, local=local, image=lambda: self.image, broker_id=1, channels=channels, clock=clock)
+        return QueueStates(topic, local=local, image=lambda: EMPTY, broker_id=1, channels=channels, clock=clock)
 
 
 @in_virtual_time
@@ -108,17 +104,3 @@ async def test_a_change_that_is_written_in_part_is_no_definite_refusal(monkeypat
     refusals = iter([NotCoordinator()])
     with pytest.raises(NotCoordinator):
         await keeper.states().write(QUEUE, 1, 2, large, timeout_ms=1)
-
-
-@pytest.mark.parametrize(
-    ("offset", "feature_level", "expected"),
-    [(0, EMPTY.feature_level, CoordinatorNotAvailable), (7, QUEUES_LEVEL - 1, UnsupportedVersion)],
-)
-async def test_queues_begin_only_in_a_cluster_that_knows_them(
-    offset: int, feature_level: int, expected: type[LogClusterError]
-) -> None:
-    keeper = Keeper()
-    keeper.image = replace(EMPTY, offset=offset, feature_level=feature_level)
-    with pytest.raises(expected):
-        await keeper.states().read(QUEUE, 1, timeout_ms=1_000)
-    assert keeper.asked == []

@@ -109,7 +109,6 @@ def test_less_is_read_ahead_under_pressure():
 
 def test_an_exhausted_queue_reads_on_until_it_has_parked_a_little_more():
     core = Bench([], order="none").queue
-    core.parking.is_enabled = True
     has_room = []
     for pressure, pages in [(Pressure.SHORT, 100), *[(Pressure.EXHAUSTED, 20)] * 2, (Pressure.SHORT, 1)]:
         core.set_pressure(pressure)
@@ -150,7 +149,6 @@ def test_gaps_locks_claims_and_priorities_are_charged():
 def test_at_the_share_records_are_parked_early_and_recalled_slowly():
     bench = Bench([], order="none")
     core, offsets = bench.queue, range(0, 6_400, 32)
-    core.parking.is_enabled = True
     core.set_pressure(Pressure.SHORT)
     delays = [(offset, bench.wall_ms + 5_000, 0) for offset in offsets]
     core.add(offsets, [None] * 200, next_offset=offsets.stop, delays=delays, wall_ms=bench.wall_ms)

@@ -13,7 +13,7 @@ from logcluster.broker.coordinators import shard_leader
 from logcluster.broker.coordinators.schedules import dispatcher, recurring_host
 from logcluster.core.coordinators.schedules import recurring, recurring_counts
 from logcluster.core.coordinators.schedules.coordinator import END_REMEMBERED_MS
-from logcluster.core.metadata.records import FeatureLevelRecord, PartitionRecord, TopicRecord
+from logcluster.core.metadata.records import PartitionRecord, TopicRecord
 from logcluster.model.errors import (
     Disconnected,
     InvalidRecord,
@@ -24,7 +24,6 @@ from logcluster.model.errors import (
     ScheduleAlreadyExists,
     ScheduleChanged,
     ScheduleLimitReached,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicId
 from logcluster.wire.gen.logcluster.v1 import schedules_pb2 as pb
@@ -40,7 +39,6 @@ class Scene:
 
     def __init__(self, world: World) -> None:
         self.world = world
-        world.learn(FeatureLevelRecord(feature_level=3))
         self.start_ms = (world.clock.now_ms() // HOUR_MS + 1) * HOUR_MS
         world.clock.skew_ms += self.start_ms + 1_000 - world.clock.now_ms()
 
@@ -302,13 +300,6 @@ async def test_a_record_that_the_topic_would_not_take_is_refused(scene):
         await scene.create()
     with pytest.raises(MessageTooLarge):
         await scene.create(key=b"k", value=bytes(1_000))  # fits only without the added headers
-
-
-@in_virtual_time
-async def test_an_older_feature_level_refuses_schedules():
-    async with playing() as world:
-        with pytest.raises(UnsupportedVersion, match="recurring schedules"):
-            await world.broker.recurring.create(pb.CreateRecurringScheduleRequest(), admit=print, timeout_ms=1)
 
 
 @in_virtual_time

@@ -27,8 +27,6 @@ from logcluster.core.coordinators.groups.coordinator import GroupCoordinator
 from logcluster.core.coordinators.groups.group import Group
 from logcluster.core.coordinators.groups.records import GroupStateRecord
 from logcluster.core.coordinators.machine import Result
-from logcluster.core.metadata.feature_levels import CLASSIC_GROUPS_LEVEL
-from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition, uuid_of
 
@@ -48,12 +46,10 @@ class ClassicMembers(Listener):
         coordinator: GroupCoordinator,
         runtime: CoordinatorRuntime,
         *,
-        image: Callable[[], MetadataImage],
         random_id: Callable[[], bytes],
     ) -> None:
         self._coordinator = coordinator
         self._runtime = runtime
-        self._image = image
         self._random_id = random_id
         self._watchers = Watchers()
         runtime.listen(self)
@@ -65,12 +61,10 @@ class ClassicMembers(Listener):
             timeout_ms: for the coordinator's own work; the round has its own end.
 
         Raises:
-            UnsupportedVersion: some nodes of the cluster do not know classic groups.
             MemberIdRequired: join again with the member id that it names.
             LogClusterError: as `GroupCoordinator.join` and `CoordinatorRuntime.submit`.
         Cancellation: the member has not joined.
         """
-        self._image().check_feature_level(CLASSIC_GROUPS_LEVEL, "classic groups")
         is_newcomer = not request.member_id
         asked = replace(request, member_id=self._new_member_id(request)) if is_newcomer else request
 

@@ -66,7 +66,7 @@ class LocalGroupHost(Listener):
         topics: returns the coordinator's current view of topics.
         classic: serves members that use Kafka's classic protocol.
         sweep_interval_ms: the time between two searches for expired offsets.
-        add_to_transaction: contacts a transaction's coordinator. With None, transactional commits are rejected.
+        add_to_transaction: contacts a transaction's coordinator.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class LocalGroupHost(Listener):
         classic: ClassicMembers,
         clock: Clock,
         sweep_interval_ms: int = SWEEP_INTERVAL_MS,
-        add_to_transaction: AddToTransaction | None = None,
+        add_to_transaction: AddToTransaction,
     ) -> None:
         self._coordinator = coordinator
         self._runtime = runtime

@@ -24,7 +24,6 @@ from logcluster.model.errors import (
     InvalidProducerEpoch,
     NotCoordinator,
     TransactionAborted,
-    UnsupportedVersion,
 )
 from logcluster.model.probes import probe
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
@@ -74,7 +73,7 @@ class GroupTransactions:
         coordinator: GroupCoordinator,
         runtime: CoordinatorRuntime,
         *,
-        add_to_transaction: AddToTransaction | None,
+        add_to_transaction: AddToTransaction,
         clock: Clock,
     ) -> None:
         self._coordinator = coordinator
@@ -90,13 +89,10 @@ class GroupTransactions:
         """Hold offsets back until the transaction ends; errors of single partitions are in the result.
 
         Raises:
-            UnsupportedVersion: this broker knows no transactions.
             TransactionAborted, InvalidProducerEpoch, ProducerFenced: the transaction is over.
             LogClusterError: as `CoordinatorRuntime.submit`, the group's coordinator, and `AddToTransaction`.
         Cancellation: they may be held back.
         """
-        if self._add_to_transaction is None:
-            raise UnsupportedVersion("this broker does not support transactional offset commits")
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         group, key = request.group, (request.group, transaction.producer_id)
         enrolment = Enrolment(transaction)

@@ -11,7 +11,6 @@ from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.peers import LocalCall, Peers, RetryPolicy
 from logcluster.core.coordinators.queues.parts import Part, split_change
 from logcluster.core.coordinators.queues.queue_state import name_of, partition_prefix
-from logcluster.core.metadata.feature_levels import QUEUES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import (
     Disconnected,
@@ -65,11 +64,9 @@ class QueueStates:
         """Find the coordinator of each queue, in order. The internal topic is created on first use.
 
         Raises:
-            UnsupportedVersion: some nodes of the cluster do not support queues.
             CoordinatorNotAvailable: the internal topic does not exist and cannot be created now.
         Cancellation: the topic may have been created.
         """
-        self._image().check_feature_level(QUEUES_LEVEL, "queues")
         return await self._topic.locate(queues, name_of)
 
     async def read(self, queue: QueuePartitionKey, leader_epoch: int, *, timeout_ms: int) -> StoredQueue:
@@ -80,11 +77,9 @@ class QueueStates:
 
         Raises:
             FencedQueueState: a later leader has read the queue.
-            UnsupportedVersion: some nodes of the cluster do not support queues.
             LogClusterError: the coordinator is unavailable.
         Cancellation: the read may have taken effect.
         """
-        self._image().check_feature_level(QUEUES_LEVEL, "queues")
         await self._topic.ensure()
 
         async def remote(stub: Stub, attempt_ms: int) -> StoredQueue:
@@ -163,7 +158,7 @@ class QueueStates:
         Cancellation: atomic.
         """
         image = self._image()
-        if image.offset and image.topic_by_name(self._topic.name) is None:
+        if image.is_loaded and image.topic_by_name(self._topic.name) is None:
             return []  # a leader makes the topic before the first queue begins, and the next leader knows of it
         key = TopicIdPartition(topic_id, partition)
 
@@ -177,7 +172,7 @@ class QueueStates:
         return await self._call(partition_prefix(key), local, remote, timeout_ms=timeout_ms)
 
     async def progress_of(self, queue: QueuePartitionKey, *, timeout_ms: int) -> QueueProgress | None:
-        """Read the progress of a queue on any leader. This requires `QUEUE_BEGINNINGS_LEVEL`.
+        """Read the progress of a queue on any leader.
 
         Raises:
             LogClusterError: the coordinator is unavailable.

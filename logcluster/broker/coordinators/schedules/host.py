@@ -14,7 +14,6 @@ from logcluster.core.coordinators.schedules.authorship import author_prefix, wit
 from logcluster.core.coordinators.schedules.coordinator import Look, ScheduleCoordinator
 from logcluster.core.coordinators.schedules.records import LAST_KEY, Counts, TimelineRecord, time_of, timeline_name
 from logcluster.core.coordinators.schedules.timeline import Timeline
-from logcluster.core.metadata.feature_levels import SCHEDULES_LEVEL
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import check_writable
 from logcluster.model.errors import (
@@ -82,11 +81,10 @@ class LocalScheduleHost:
 
         Raises:
             ScheduleNotFound: `existing_only` is set, and there is no internal topic.
-            UnsupportedVersion: some nodes of the cluster do not know schedules.
             CoordinatorNotAvailable: there is no internal topic, and it cannot be made now.
         Cancellation: the topic may be made.
         """
-        self._image().check_feature_level(SCHEDULES_LEVEL, "schedules")
+        self._image().check_loaded()
         if existing_only and not self._topic.exists:
             raise ScheduleNotFound("nothing has been scheduled in this cluster")
         return await self._topic.locate(partitions, lambda partition: timeline_name(self._find(partition)[0]))

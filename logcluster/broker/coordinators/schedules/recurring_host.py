@@ -29,7 +29,6 @@ from logcluster.core.coordinators.schedules.records import (
 )
 from logcluster.core.coordinators.schedules.recurring_counts import RecurringCounts
 from logcluster.core.coordinators.schedules.timeline import Timeline
-from logcluster.core.metadata.feature_levels import RECURRING_SCHEDULES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.standby_topics import check_writable
 from logcluster.model.errors import (
@@ -129,13 +128,11 @@ class RecurringHost(Listener):
 
         Raises:
             ScheduleNotFound: `existing_only` is set, and there cannot be any schedules yet.
-            UnsupportedVersion: the cluster's feature level is too low.
             CoordinatorNotAvailable: there is no coordinator at the moment.
         """
-        image = self._image()
-        if existing_only and (image.feature_level < RECURRING_SCHEDULES_LEVEL or not self._topic.exists):
+        self._image().check_loaded()
+        if existing_only and not self._topic.exists:
             raise ScheduleNotFound("the cluster has no recurring schedules")
-        image.check_feature_level(RECURRING_SCHEDULES_LEVEL, "recurring schedules")
         await self._topic.ensure()
         return self._topic.coordinator_of(RECURRING_PREFIX)
 
@@ -157,7 +154,6 @@ class RecurringHost(Listener):
         Raises:
             LogClusterError: the definition is invalid, a limit is reached, or as `recurring.create`.
         """
-        self._image().check_feature_level(RECURRING_SCHEDULES_LEVEL, "recurring schedules")
         name = _timeline_name(request.name)
         wanted = self._definition(request)
         signed = wanted._replace(content=author_prefix(author) + wanted.content)

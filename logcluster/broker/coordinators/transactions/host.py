@@ -41,7 +41,6 @@ from logcluster.core.coordinators.transactions.requests import (
     TransactionListing,
 )
 from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
-from logcluster.core.metadata.feature_levels import TRANSACTIONS_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import (
     ConcurrentTransactions,
@@ -98,7 +97,6 @@ class LocalTransactionHost(Listener):
         self._coordinator = coordinator
         self._runtime = runtime
         self._topic = topic
-        self._image = image
         self._ids = ids
         self._clock = clock
         self._stored = stored
@@ -119,11 +117,9 @@ class LocalTransactionHost(Listener):
         """Who coordinates these ids, in their order; makes the internal topic when it is first asked for.
 
         Raises:
-            UnsupportedVersion: some nodes of the cluster do not know transactions.
             CoordinatorNotAvailable: there is no internal topic, and it cannot be made now.
         Cancellation: the topic may be made.
         """
-        self._image().check_feature_level(TRANSACTIONS_LEVEL, "transactions")
         return await self._topic.locate(transactional_ids, _checked_id)
 
     def _ask(self, transactional_id: str, handler: IdHandler[Response], timeout_ms: int) -> Awaitable[Response]:
@@ -144,7 +140,6 @@ class LocalTransactionHost(Listener):
             LogClusterError: as `TransactionCoordinator.check_init`, `init` and `CoordinatorRuntime.submit`.
         Cancellation: it may have begun.
         """
-        self._image().check_feature_level(TRANSACTIONS_LEVEL, "transactions")
         self._coordinator.check_init(request)
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         # The id of a prepared transaction is new as a rule, and being told so would cost a record.

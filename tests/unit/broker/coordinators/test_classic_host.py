@@ -13,7 +13,6 @@ from logcluster.model.errors import (
     NotCoordinator,
     RebalanceInProgress,
     UnknownMemberId,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicIdPartition
 
@@ -128,12 +127,3 @@ async def test_a_heartbeat_tells_a_member_to_join_again() -> None:
         with pytest.raises(RebalanceInProgress):
             await played.stay(first, 100)
         joining.cancel()
-
-
-@in_virtual_time
-async def test_older_nodes_would_lose_members_and_so_there_are_none_before_the_upgrade() -> None:
-    async with scene(is_upgraded=False) as played:
-        joining = played.join("a")
-        await played.follow_up()
-        with pytest.raises(UnsupportedVersion):
-            joining.result()

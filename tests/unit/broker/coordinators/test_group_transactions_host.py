@@ -27,7 +27,6 @@ from logcluster.model.errors import (
     NotCoordinator,
     ProducerFenced,
     TransactionAborted,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC
@@ -57,7 +56,7 @@ class EndOffsets:
 class Scene:
     """A broker that coordinates groups, before a coordinator of transactions that answers when a test says so."""
 
-    def __init__(self, broker: Broker, *, has_transactions: bool = True) -> None:
+    def __init__(self, broker: Broker) -> None:
         topics = cast(Topics, OneTopic())
         coordinator = GroupCoordinator(GroupSettings(), lambda: topics)
         self.broker = broker
@@ -70,7 +69,7 @@ class Scene:
             end_offsets=cast(Any, EndOffsets()),
             classic=cast(Any, None),
             clock=broker.clock,
-            add_to_transaction=self.add if has_transactions else None,
+            add_to_transaction=self.add,
         )
         self.asked: list[tuple[TransactionIdentity, tuple[str, ...]]] = []
         self.answers = asyncio.Event()
@@ -136,9 +135,9 @@ class Scene:
 
 
 @asynccontextmanager
-async def scene(*, has_transactions: bool = True) -> AsyncIterator[Scene]:
+async def scene() -> AsyncIterator[Scene]:
     async with running() as broker:
-        played = Scene(broker, has_transactions=has_transactions)
+        played = Scene(broker)
         await played.lead(1)
         yield played
 
@@ -253,14 +252,6 @@ async def test_a_deposed_leader_does_not_say_that_nothing_is_held_back() -> None
         played.roles.follow(2)
         with pytest.raises(NotCoordinator):
             await ending
-
-
-@in_virtual_time
-async def test_without_transactions_their_offsets_are_refused_and_others_are_not() -> None:
-    async with scene(has_transactions=False) as played:
-        with pytest.raises(UnsupportedVersion):
-            await played.commit(5, FIRST)
-        assert await played.commit(5, None) is None
 
 
 @in_virtual_time

@@ -74,6 +74,6 @@ def test_a_blocked_queue_refuses_after_three_checks():
 def test_a_queue_that_is_read_through_leases_refuses_its_owner():
     bench = Charged(1, is_short=True)
     bench.load()
-    bench.queue.parking.is_enabled, bench.queue.leases.key = True, b"key"
+    bench.queue.leases.key = b"key"
     bench.tick(lengths_bytes=40_000)
     assert bench.leadership.full_queues == (bench.budget,)

@@ -11,15 +11,11 @@ from support.broker.coordinator_bench import in_virtual_time
 from support.broker.queue_broker import QueueBroker
 
 from logcluster.broker.queues.group_queues import IDLE_MS
-from logcluster.core.metadata.feature_levels import QUEUE_BEGINNINGS_LEVEL
 from logcluster.model.errors import NotEnoughReplicas
 
 
 def latest(partitions=1):
-    bench = QueueBroker(partitions=partitions, start="latest")
-    bench.feature_level = QUEUE_BEGINNINGS_LEVEL
-    bench.learn(1)
-    return bench
+    return QueueBroker(partitions=partitions, start="latest")
 
 
 async def leave(bench):

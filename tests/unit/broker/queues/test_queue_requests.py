@@ -12,15 +12,16 @@ from support.broker.queue_requests import queue_requests
 
 from logcluster.api.queue_service import QueueServicer
 from logcluster.broker.requests.access import Access
+from logcluster.core.metadata.image import EMPTY
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import (
+    CoordinatorNotAvailable,
     InvalidGroupId,
     InvalidRequest,
     LogClusterError,
     QueueNotFound,
     QueueSessionNotFound,
     UnknownTopicOrPartition,
-    UnsupportedVersion,
 )
 from logcluster.wire.gen.logcluster.v1 import data_pb2, queues_pb2 as pb, transactions_pb2
 
@@ -109,11 +110,10 @@ async def test_a_session_that_makes_no_sense_is_refused_and_leaves_nothing(
 
 
 @in_virtual_time
-async def test_a_cluster_with_nodes_that_know_no_queues_has_none() -> None:
+async def test_a_broker_without_metadata_does_not_report_the_topics_as_unknown() -> None:
     async with QueueBroker() as bench:
-        bench.feature_level = 1
-        bench.learn(1)
-        with pytest.raises(UnsupportedVersion):
+        bench.image = EMPTY
+        with pytest.raises(CoordinatorNotAvailable):
             await opened(servicer(bench))
 
 
