@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 from logcluster.apps.apply.spec import Kind, Spec, State
@@ -12,7 +12,7 @@ from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.denials import DENIAL_TYPES
-from logcluster.model.errors import ClusterAuthorizationFailed, UnknownTopicOrPartition, UnsupportedVersion
+from logcluster.model.errors import ClusterAuthorizationFailed, UnknownTopicOrPartition
 from logcluster.model.principals import acl_principal_key, principal_key
 from logcluster.model.rights import ANY, EVERYBODY, ROLE, USER, AclOperation, Permission, ResourceType
 from logcluster.runtime.window import for_each
@@ -78,14 +78,11 @@ async def _read_lists(admin: Admin, kinds: Collection[Kind]) -> State:
 
 
 async def _read_amqp(admin: Admin, state: State, *, with_bindings: bool) -> None:
-    try:
-        with _noting_denial(state, Kind.AMQP):
-            state.amqp = listing = await admin.routing.definitions(with_bindings=with_bindings)
-            state.amqp_topics = frozenset(queue.topic for queue in listing.queues if queue.owner is None)
-            if listing.is_partial:
-                state.incomplete.add(Kind.AMQP)
-    except UnsupportedVersion as error:
-        state.denied[Kind.AMQP, None] = error
+    with _noting_denial(state, Kind.AMQP):
+        state.amqp = listing = await admin.routing.definitions(with_bindings=with_bindings)
+        state.amqp_topics = frozenset(queue.topic for queue in listing.queues if queue.owner is None)
+        if listing.is_partial:
+            state.incomplete.add(Kind.AMQP)
 
 
 async def _sees_all_topics(admin: Admin, state: State) -> bool:
@@ -128,10 +125,9 @@ async def _read_queues(admin: Admin, state: State, declared: Collection[str]) ->
     groups = set(declared)
     try:
         groups.update(await admin.queues.configured_groups())
-    except (ClusterAuthorizationFailed, UnsupportedVersion):
+    except ClusterAuthorizationFailed:
         state.incomplete.add(Kind.QUEUES)
-        with suppress(UnsupportedVersion):
-            groups.update(queue.group for queue in await admin.queues.list())
+        groups.update(queue.group for queue in await admin.queues.list())
     groups -= state.amqp_topics.difference(declared)
     await for_each(sorted(groups), read, count_max=REQUESTS_MAX)
     state.queues = dict(sorted(state.queues.items()))

@@ -11,7 +11,7 @@ from logcluster.apps.routing.entries import ends_of, key_of
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.admin.routing import DefinitionListing
 from logcluster.model.denials import DENIAL_TYPES
-from logcluster.model.errors import GroupIdNotFound, UnknownTopicOrPartition, UnsupportedVersion
+from logcluster.model.errors import GroupIdNotFound, UnknownTopicOrPartition
 from logcluster.model.routing.entries import RESOURCE_PREFIXES, Definitions
 from logcluster.model.routing.holding import (
     all_queues,
@@ -50,9 +50,8 @@ async def find_dependents(admin: Admin, topics: Set[str], restored: Definitions)
         if queue.topic in topics and queue.group != queue.topic:
             found[queue.topic] = f"queue progress of group {queue.group!r}"
     if any(topic.startswith(RESOURCE_PREFIXES) for topic in topics):
-        with suppress(UnsupportedVersion):
-            present = await admin.routing.definitions()
-            found |= await _senders(admin, present, topics) | _other_bindings(present, topics, restored)
+        present = await admin.routing.definitions()
+        found |= await _senders(admin, present, topics) | _other_bindings(present, topics, restored)
     await for_each(sorted(topics), look_at_schedules, count_max=_CALLS_MAX)
     return found
 

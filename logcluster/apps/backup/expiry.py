@@ -16,7 +16,7 @@ from logcluster.client.client import Client
 from logcluster.core.coordinators.transactions.records import ContentRecord
 from logcluster.core.metadata.config_keys import DAY_MS
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, TTL_START_KEY
-from logcluster.model.errors import InvalidConfig, LogClusterError
+from logcluster.model.errors import LogClusterError
 from logcluster.model.routing.holding import (
     is_holding_topic,
 )
@@ -103,10 +103,7 @@ class RestoredAges:
     async def _restart(self, name: str, now_ms: int) -> bool:
         if TTL_START_KEY in self._config:
             return False
-        try:
-            await self._client.admin.alter_topic(name, {TTL_START_KEY: now_ms})
-        except InvalidConfig:  # below feature level 4
-            return False
+        await self._client.admin.alter_topic(name, {TTL_START_KEY: now_ms})
         return True
 
     def _warn(self, outdated: Sequence[str], kept: Sequence[str], expiring: Sequence[str]) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from contextlib import suppress
 from dataclasses import replace
 
 from logcluster.apps.backup.state import sections
@@ -13,7 +12,7 @@ from logcluster.core.catalog.validation import matching_type
 from logcluster.core.catalog.view import RoutingView
 from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.queues.records import HistoryRecord
-from logcluster.model.errors import BackupRefused, UnsupportedVersion
+from logcluster.model.errors import BackupRefused
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
     CONSISTENT_HASH,
@@ -46,26 +45,23 @@ async def check_letter_routes(
     if not queues:
         return []
     warnings: list[str] = []
-    with suppress(UnsupportedVersion):
-        present = await routing.definitions()
-        routes, saved_routes = LetterRoutes(restored, present), LetterRoutes(saved)
-        existing = {queue.topic for queue in (*restored.queues, *present.queues)}
-        for queue in queues:
-            reached, lacking = routes.receivers(queue), saved_routes.receivers(queue)
-            if reached and not (lacking := [topic for topic in lacking if topic not in existing]):
-                continue
-            lack = f"does not lead to {', '.join(lacking)}" if reached else "leads to no queue"
-            problem = (
-                f"AMQP {key_of(queue)} drops expired and rejected messages, because its dead-letter exchange "
-                f"{queue.options.dead_letter_exchange!r} {lack} in this cluster"
-            )
-            if is_holding(queue.name):
-                problem = (
-                    f"exchange {queue.options.dead_letter_exchange!r} drops its delayed messages, because it {lack}"
-                )
-            if lacking and queue.topic in filled_topics and not present.is_partial:
-                raise BackupRefused(f"nothing was restored: {problem}", hint=_remedy(lacking, restored))
-            warnings.append(problem)
+    present = await routing.definitions()
+    routes, saved_routes = LetterRoutes(restored, present), LetterRoutes(saved)
+    existing = {queue.topic for queue in (*restored.queues, *present.queues)}
+    for queue in queues:
+        reached, lacking = routes.receivers(queue), saved_routes.receivers(queue)
+        if reached and not (lacking := [topic for topic in lacking if topic not in existing]):
+            continue
+        lack = f"does not lead to {', '.join(lacking)}" if reached else "leads to no queue"
+        problem = (
+            f"AMQP {key_of(queue)} drops expired and rejected messages, because its dead-letter exchange "
+            f"{queue.options.dead_letter_exchange!r} {lack} in this cluster"
+        )
+        if is_holding(queue.name):
+            problem = f"exchange {queue.options.dead_letter_exchange!r} drops its delayed messages, because it {lack}"
+        if lacking and queue.topic in filled_topics and not present.is_partial:
+            raise BackupRefused(f"nothing was restored: {problem}", hint=_remedy(lacking, restored))
+        warnings.append(problem)
     return warnings
 
 
@@ -78,16 +74,15 @@ async def check_owed_letters(
         BackupRefused: the backup has such a receiving queue.
     """
     warnings: list[str] = []
-    with suppress(UnsupportedVersion):
-        present = await routing.definitions(with_bindings=False)
-        for source, lacking in (await missing_targets(read_section, restored, present)).items():
-            problem = f"{source} owes dead letters to {', '.join(sorted(lacking))}, which this cluster lacks"
-            if (saved_lacking := lacking & queue_topics(saved)) and not present.is_partial:
-                options = " ".join(f"--topic {topic}" for topic in sorted(saved_lacking))
-                raise BackupRefused(
-                    f"nothing was restored: {problem}", hint=f"add `{options}`, or first declare the receiving queues"
-                )
-            warnings.append(problem)
+    present = await routing.definitions(with_bindings=False)
+    for source, lacking in (await missing_targets(read_section, restored, present)).items():
+        problem = f"{source} owes dead letters to {', '.join(sorted(lacking))}, which this cluster lacks"
+        if (saved_lacking := lacking & queue_topics(saved)) and not present.is_partial:
+            options = " ".join(f"--topic {topic}" for topic in sorted(saved_lacking))
+            raise BackupRefused(
+                f"nothing was restored: {problem}", hint=f"add `{options}`, or first declare the receiving queues"
+            )
+        warnings.append(problem)
     return warnings
 
 

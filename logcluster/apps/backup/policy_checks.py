@@ -4,22 +4,18 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import replace
 
 from logcluster.apps.backup.state.policies import PolicyPlan, Risk, plan_policies
-from logcluster.apps.backup.targets import UPGRADE_WAIT_MS
 from logcluster.apps.routing.entries import key_of
 from logcluster.apps.routing.requests import lacking
 from logcluster.client.client import Client
-from logcluster.core.catalog.policies import POLICIES_LEVEL, has_former_exchange
+from logcluster.core.catalog.policies import has_former_exchange
 from logcluster.core.catalog.validation import INT64_MAX
-from logcluster.model.errors import BackupRefused, UnsupportedVersion
+from logcluster.model.errors import BackupRefused
 from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
 from logcluster.model.routing.entries import Definitions, Policy
 from logcluster.model.routing.table_json import table_to_json
-
-_POLL_MS = 250
 
 
 async def check_policies(client: Client, restored: Definitions, message_count: int) -> list[str]:
@@ -28,32 +24,30 @@ async def check_policies(client: Client, restored: Definitions, message_count: i
     Args:
         message_count: at most this many restored messages can end up in one queue.
     """
-    with suppress(UnsupportedVersion):
-        present = await client.admin.routing.definitions(with_bindings=False)
-        plan = plan_policies(restored, present, replaces=False, message_count=message_count)
-        if unstorable := await find_unstorable(client, plan, restored, present, message_count):
-            raise BackupRefused(f"nothing was restored: {unstorable[0]}", hint=unstorable[1])
-        if plan.risks:
-            raise BackupRefused(f"nothing was restored: {_problem(plan.risks)}", hint=_remedy(plan.risks[0]))
-        if queues := plan.changed_queues:
-            more = f" and {len(queues) - 1} more" if queues[1:] else ""
-            return [
-                f"the policies of this cluster give AMQP {key_of(queues[0])}{more} other limits or dead-lettering "
-                "than in the backup; see `logcluster amqp policy ls`"
-            ]
+    present = await client.admin.routing.definitions(with_bindings=False)
+    plan = plan_policies(restored, present, replaces=False, message_count=message_count)
+    if unstorable := await find_unstorable(client, plan, restored, present, message_count):
+        raise BackupRefused(f"nothing was restored: {unstorable[0]}", hint=unstorable[1])
+    if plan.risks:
+        raise BackupRefused(f"nothing was restored: {_problem(plan.risks)}", hint=_remedy(plan.risks[0]))
+    if queues := plan.changed_queues:
+        more = f" and {len(queues) - 1} more" if queues[1:] else ""
+        return [
+            f"the policies of this cluster give AMQP {key_of(queues[0])}{more} other limits or dead-lettering "
+            "than in the backup; see `logcluster amqp policy ls`"
+        ]
     return []
 
 
 async def recheck_policies(client: Client, restored: Definitions, message_count: int, failures: Sequence[str]) -> None:
     """Check the declared queues before they are filled: a policy may have been hidden, refused or changed."""
     if restored.queues:
-        with suppress(UnsupportedVersion):
-            present = await client.admin.routing.definitions(with_bindings=False)
-            if risks := _risks_as_stored(restored, present, message_count):
-                reasons = "; ".join([_problem(risks), *failures])
-                raise BackupRefused(
-                    f"the restore has stopped, and its topics stay closed: {reasons}", hint=_remedy(risks[0])
-                )
+        present = await client.admin.routing.definitions(with_bindings=False)
+        if risks := _risks_as_stored(restored, present, message_count):
+            reasons = "; ".join([_problem(risks), *failures])
+            raise BackupRefused(
+                f"the restore has stopped, and its topics stay closed: {reasons}", hint=_remedy(risks[0])
+            )
 
 
 async def find_unstorable(
@@ -62,8 +56,8 @@ async def find_unstorable(
     """Return a message and a hint if messages depend on policies that cannot be stored."""
     is_storing = plan.stored or any(map(has_former_exchange, restored.queues))
     risks = _risks_as_stored(restored, present, message_count) if is_storing else []
-    if risks and (obstacle := await _obstacle(client)):
-        return f"{_problem(risks)}; {obstacle[0]}", obstacle[1]
+    if risks and not await _may_set_policies(client):
+        return f"{_problem(risks)}; this user may not set policies", "run it as a user with `alter` on the cluster"
     return None
 
 
@@ -78,17 +72,10 @@ def _risks_as_stored(restored: Definitions, present: Definitions, message_count:
     ]
 
 
-async def _obstacle(client: Client) -> tuple[str, str] | None:
-    """Return why policies cannot be stored, and the next step."""
+async def _may_set_policies(client: Client) -> bool:
     admin, need = client.admin, (AclOperation.ALTER, ResourceType.CLUSTER, CLUSTER_NAME)
     caller = await admin.who_am_i()
-    if caller.rights_apply and not caller.is_super and await lacking(admin, [need]):
-        return "this user may not set policies", "run it as a user with `alter` on the cluster"
-    for _ in range(UPGRADE_WAIT_MS // _POLL_MS):  # a cluster that has just started raises its level within moments
-        if (await admin.upgrade_cluster(validate_only=True)).feature_level >= POLICIES_LEVEL:
-            return None
-        await client._open().clock.sleep_ms(_POLL_MS)
-    return f"policies need feature level {POLICIES_LEVEL}", "upgrade every node, and run `logcluster cluster upgrade`"
+    return caller.is_super or not caller.rights_apply or not await lacking(admin, [need])
 
 
 def _problem(risks: list[Risk]) -> str:

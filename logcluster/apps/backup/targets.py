@@ -22,7 +22,6 @@ from logcluster.apps.backup.state.settings import read_topic_defaults
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
-from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, TTL_START_KEY
 from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, overrides_of_copy
@@ -38,7 +37,6 @@ from logcluster.runtime.window import for_each
 
 SETTING: Final = "restore.id"
 CALLS_MAX: Final = 16
-UPGRADE_WAIT_MS: Final = 5_000
 _CHECKING: Final = ".check"
 _DONE: Final = ".done"
 _MIN_IN_SYNC: Final = "min.insync.replicas"
@@ -183,19 +181,10 @@ class Targets:
 
     async def _validate(self, target: Target) -> None:
         try:
-            # A cluster that has just started raises its feature level within moments.
-            await AdminCalls(self._context).retry(
-                lambda _left_ms: self._create(target, validate_only=True),
-                timeout_ms=UPGRADE_WAIT_MS,
-                is_worth_it=lambda error: "feature_level" in error.facts,
-            )
+            await self._create(target, validate_only=True)
         except TopicAlreadyExists:
             pass
         except InvalidConfig as error:
-            if "feature_level" in error.facts and (inert := INERT_KEYS.keys() & target.source.config.keys()):
-                config = {key: text for key, text in target.source.config.items() if key not in inert}
-                target.source = target.source._replace(config=config)
-                return await self._validate(target)
             if "missing_setting" not in error.facts:
                 raise
             raise BackupRefused(
@@ -220,7 +209,7 @@ class Targets:
     def _config_under(self, defaults: Mapping[str, str], target: Target) -> dict[str, str]:
         source, given = target.source, self._overrides(target)
         _, config = fit_replication(source.replication_factor, source.config, self._broker_count)
-        config.pop(TTL_START_KEY, None)  # of an earlier restore, and unknown below feature level 4
+        config.pop(TTL_START_KEY, None)  # of an earlier restore
         return overrides_of_copy(target.name, config | given, set(source.inherited_keys) - given.keys(), defaults)
 
     async def _protect(self, target: Target) -> None:

@@ -10,7 +10,6 @@ from logcluster.apps.standby.plans import Existing
 from logcluster.apps.standby.topics import alter_topic
 from logcluster.client.client import Client
 from logcluster.core.metadata.topic_config import TTL_START_KEY, TopicConfig
-from logcluster.model.errors import InvalidConfig
 from logcluster.runtime.window import for_each
 
 
@@ -18,19 +17,12 @@ async def restart_times_to_live(client: Client, topics: Mapping[str, Existing], 
     """Restart them in the queues among these closed topics. Returns warnings about what expires nevertheless."""
     start = {TTL_START_KEY: str(client._open().cluster_time_ms())}
     configs = {name: TopicConfig.from_overrides(topic.config) for name, topic in topics.items()}
-    expiring: list[str] = []
 
     async def restart(name: str) -> None:
-        try:
-            await alter_topic(client, name, start, standby_source=topics[name].standby_source)
-        except InvalidConfig:
-            if configs[name].queue_message_ttl_ms is not None:
-                expiring.append(name)
+        await alter_topic(client, name, start, standby_source=topics[name].standby_source)
 
     await for_each([name for name, config in configs.items() if config.queue_group], restart, count_max=CALLS_MAX)
     warnings = []
-    if expiring:
-        warnings.append(f"below feature level 4, times to live include the outage: {listed(sorted(expiring))}")
     if outdated := [
         name
         for name, config in configs.items()

@@ -65,7 +65,7 @@ class Head:
             a promotion, so that the old primary can learn what was deleted since.
         is_stopped: whoever wrote this head has ended.
         unsealed_ms: for the copies that the seal lacks, by their ID: when the first copy began, or the time of the last
-            seal that had them. It is stored in a record header, because 0.13.0 rejects unknown fields.
+            seal that had them. It is stored in a record header, which the heads of 0.13.0 lack.
     """
 
     source_id: str

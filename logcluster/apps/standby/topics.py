@@ -18,8 +18,7 @@ from logcluster.apps.standby.plans import Existing, Recopy, plan_topics
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import create_partitions, create_topic
 from logcluster.client.client import Client
-from logcluster.core.metadata.inert_configs import INERT_KEYS
-from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY, TTL_START_KEY
+from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, overrides_of_copy, protecting_overrides
 from logcluster.model.errors import InvalidConfig, LogClusterError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
@@ -215,10 +214,6 @@ class TopicMirror:
             try:
                 await change(topic, factor, config)
             except InvalidConfig as error:
-                key = error.facts.get("key")
-                if key in (TTL_START_KEY, *INERT_KEYS) and key in topic.config:  # below feature level 4
-                    config = {name: text for name, text in topic.config.items() if name != key}
-                    return await self._with_fallback(replace(topic, config=config), change)
                 if "missing_setting" not in error.facts:
                     raise
                 self.warnings[topic.name] = f"topic {topic.name!r} is not tiered here: no broker has tiering.url"

@@ -286,14 +286,11 @@ def test_a_renamed_topic_is_no_queue_and_a_conflict_is_a_warning(backup, cluster
     assert not any(key.startswith("queue.") for key in facts("apply --export")["topics"]["copy"]["config"])
 
 
-def test_brokers_without_the_service(tmp_path, monkeypatch):
+def test_a_call_that_the_brokers_do_not_know_fails_clearly(monkeypatch):
     monkeypatch.setattr(routing_pb2_grpc, "add_RoutingServiceServicer_to_server", lambda *_: None)
     with InProcessCluster():
         for command in ("queue ls", "vhost create shop", "connections"):
-            assert "does not support AMQP" in run(f"amqp {command}", code=1).stderr
-        run("apply -f - --prune", typed="topics: {orders: }")
-        assert "partial" not in facts("apply --export")
-        assert facts("backup create", tmp_path)["topics"] == ["orders"]
+            assert "does not support this call" in run(f"amqp {command}", code=1).stderr
 
 
 def test_policies_by_command_apply_and_restore(tmp_path):

@@ -133,6 +133,10 @@ def test_a_stricter_policy_refuses_a_restore_until_the_hint_is_followed(is_opera
     standby_pair.play(script)
 
 
+async def may_not(_client):
+    return False
+
+
 @pytest.mark.parametrize("keeps_policy", [False, True])
 def test_a_restore_stops_if_a_needed_policy_cannot_be_stored(keeps_policy, monkeypatch):
     async def refuse(*_, **__):
@@ -143,8 +147,8 @@ def test_a_restore_stops_if_a_needed_policy_cannot_be_stored(keeps_policy, monke
         await owe(east, keeps_policy=keeps_policy)
         store = await backup_of(east)
         with monkeypatch.context() as patch:
-            patch.setattr("logcluster.apps.backup.policy_checks.POLICIES_LEVEL", 99)
-            with pytest.raises(BackupRefused, match=r"nothing was restored.*feature level"):
+            patch.setattr("logcluster.apps.backup.policy_checks._may_set_policies", may_not)
+            with pytest.raises(BackupRefused, match=r"nothing was restored.*may not set policies"):
                 await restore_backup(west.client, store)
         assert not await west.admin.list_topics()
         with monkeypatch.context() as patch:
@@ -185,10 +189,10 @@ def test_a_planned_promotion_needs_a_standby_that_can_store_the_policies(monkeyp
     async def script(east, west):
         await fill(east)
         await east.admin.routing.set_policy(MOVE)
-        with pytest.raises(StandbyRefused, match="feature level"):
+        with pytest.raises(StandbyRefused, match="may not set policies"):
             await switch(east, west)
 
-    monkeypatch.setattr("logcluster.apps.backup.policy_checks.POLICIES_LEVEL", 99)
+    monkeypatch.setattr("logcluster.apps.backup.policy_checks._may_set_policies", may_not)
     standby_pair.play(script)
 
 

@@ -119,16 +119,15 @@ def test_the_time_to_live_of_every_unfinished_message_starts_again(old_backup):
     CloudCluster(brokers=1).run(target)
 
 
-@pytest.mark.parametrize(("config", "level"), [({TTL_START_KEY: 0}, 4), ({}, 3)], ids=["on-request", "level-3"])
-def test_a_restore_names_the_queues_whose_messages_it_lets_expire(old_backup, config, level):
+def test_a_restore_names_the_queues_whose_messages_it_lets_expire(old_backup):
     async def target(world, client):
         await world.sleep_ms(2 * TTL_MS)
-        (warning,) = (await restore_backup(client, old_backup, config=config)).warnings
+        (warning,) = (await restore_backup(client, old_backup, config={TTL_START_KEY: 0})).warnings
         assert "expire at once: amqp.own;" in warning
         async with client.queue("amqp.own", group="amqp.own") as queue:
             assert not await queue.read(2, timeout_ms=1_500)
 
-    play(target, feature_level_max=level)
+    play(target)
 
 
 def test_an_overdue_scheduled_record_keeps_its_time_to_live():

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 from support.sim.backups import FINISHING, send, start_of, values_of, work
-from support.sim.standby_pair import play
+from support.sim.standby_pair import deny_handover, play
 
 from logcluster.apps.standby import ClusterSource
 from logcluster.apps.standby.source import Fetched
@@ -131,4 +131,5 @@ def test_a_planned_promotion_outlasts_topics_that_come_and_go(monkeypatch):
         assert promotion.is_planned and "may accept new topics" in str(promotion.warnings)
         assert await values_of(west.client, "jobs") == OLD
 
-    play(script, feature_level_max=3)  # from level 4 on, a frozen source refuses them
+    deny_handover(monkeypatch)
+    play(script)

@@ -180,15 +180,6 @@ def test_a_recurring_schedule_is_not_dropped_for_its_name():
     play(script)
 
 
-def test_a_standby_at_level_3_follows_a_queue_whose_time_to_live_was_restarted():
-    async def script(east, west):
-        await create(east, "jobs", config={**QUEUE, TTL_START_KEY: 1})
-        await west.follow_once(east)
-        assert "include the outage: jobs" in str((await west.promote()).warnings)
-
-    MqttCluster(brokers=1).run(lambda cluster: with_standby(cluster.world, script, feature_level_max=3))
-
-
 def test_a_selected_queue_keeps_the_settings_of_its_group():
     async def script(east, west):
         key = "queue.delivery.count.limit"

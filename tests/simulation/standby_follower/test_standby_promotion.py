@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 from support.sim.backups import send
-from support.sim.standby_pair import play
+from support.sim.standby_pair import deny_handover, play
 
 from logcluster.apps.standby import copier, journal, promoting
 from logcluster.client.producer import Producer
@@ -109,7 +109,8 @@ def test_a_planned_switch_aborts_a_transaction_that_stays_open_and_freezes_a_new
         assert await west.committed("a") == []
         assert await east.overrides("new") == {"standby.source": "west"}
 
-    play(script, feature_level_max=3)  # from level 4 on, a frozen source refuses the topic
+    deny_handover(monkeypatch)
+    play(script)
 
 
 class Withholding:

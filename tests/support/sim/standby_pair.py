@@ -4,7 +4,7 @@ import asyncio
 from contextlib import asynccontextmanager, suppress
 
 from logcluster.apps.standby import ClusterSource, FollowOptions, follow, promote, read_status
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import ClusterAuthorizationFailed, LogClusterError
 from logcluster.sim.world import World, WorldOptions
 from support.sim.backups import log_of
 
@@ -102,6 +102,15 @@ async def with_standby(first, script, *, standby_brokers=1, **options):
             while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < 3:
                 await first.sleep_ms(200)
         return await script(Side(first, one), Side(second, other))
+
+
+def deny_handover(monkeypatch):
+    """Act as a user who may not record the handover, so that a frozen source still accepts new topics."""
+
+    async def deny(*_):
+        raise ClusterAuthorizationFailed("the handover is denied")
+
+    monkeypatch.setattr("logcluster.apps.standby.cluster_source.record_handover", deny)
 
 
 def play(script, *, seed=1, brokers=1, standby_brokers=1, **options):

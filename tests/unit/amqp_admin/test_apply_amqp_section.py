@@ -16,7 +16,7 @@ from logcluster.apps.apply.spec import Kind, State
 from logcluster.apps.apply.validation import validate
 from logcluster.client.admin.rights import CallerFacts
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
-from logcluster.model.errors import UnsupportedVersion
+from logcluster.model.errors import ClusterAuthorizationFailed
 from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue, Owner
 
 CALLER = CallerFacts(principal="anonymous", roles=(), is_super=False, address="127.0.0.1", rights_apply=False)
@@ -141,10 +141,10 @@ def test_an_entry_that_differs_is_a_problem_and_never_replaced():
     assert found.changes == []
 
 
-def test_an_older_cluster_matters_only_to_a_file_with_the_section():
-    state = State(CALLER, denied={(Kind.AMQP, None): UnsupportedVersion("too old")})
+def test_a_denied_catalog_matters_only_to_a_file_with_the_section():
+    state = State(CALLER, denied={(Kind.AMQP, None): ClusterAuthorizationFailed("denied")})
     assert steps("topics: {}", state) == []
-    assert [problem.message for problem in plan("amqp: {shop: }", state).problems] == ["too old"]
+    assert [problem.message for problem in plan("amqp: {shop: }", state).problems] == ["denied"]
     assert export_document(state).keys().isdisjoint({"amqp", "partial"})
 
 

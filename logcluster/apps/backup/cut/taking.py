@@ -18,7 +18,7 @@ from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.retry import RetryPolicy, retry
 from logcluster.core.metadata.records import MetadataRecord
-from logcluster.model.errors import LogClusterError, NotReady, UnsupportedVersion
+from logcluster.model.errors import LogClusterError, NotReady
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.limits import CUT_OWNER_SIZE_BYTES
@@ -92,10 +92,6 @@ class _Lease:
         responses = await self.call_each(broker_ids, method, request, timeout_ms)
         errors = {broker_id: item for broker_id, item in responses.items() if isinstance(item, LogClusterError)}
         for broker_id, error in sorted(errors.items(), key=lambda item: item[1].retriable):
-            if isinstance(error, UnsupportedVersion):
-                raise UnsupportedVersion(
-                    f"broker {broker_id} does not support backups", hint="upgrade every node"
-                ) from error
             raise NotReady(f"broker {broker_id}: {error.message}") if error.retriable else error
         return responses
 

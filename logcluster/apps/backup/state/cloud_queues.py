@@ -15,7 +15,7 @@ from logcluster.apps.backup.state.sections import ReadSection, WriteSection, enc
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.context import Context
 from logcluster.model.cloud.queues import TOPIC_PREFIX
-from logcluster.model.errors import BackupDamaged, InvalidRequest, PreconditionFailed, UnsupportedVersion
+from logcluster.model.errors import BackupDamaged, InvalidRequest, PreconditionFailed
 from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1 import backup_state_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.cloud_queues_pb2 import CloudQueueDefinition
@@ -34,13 +34,10 @@ async def save_cloud_queues(
         return {}
     calls, saved = AdminCalls(context), list[CloudQueueDefinition]()
     request = pb.ExportCloudQueuesRequest()
-    try:
-        while page := (await calls.ask(lambda stubs: stubs.backup_state.ExportCloudQueues, request)).queues:
-            # They are read after the cut, so a queue may be newer than the topic of its name.
-            saved += [queue for queue in page if queue.topic_id == topic_ids.get(TOPIC_PREFIX + queue.name)]
-            request = pb.ExportCloudQueuesRequest(after_name=page[-1].name)
-    except UnsupportedVersion:
-        return {}
+    while page := (await calls.ask(lambda stubs: stubs.backup_state.ExportCloudQueues, request)).queues:
+        # They are read after the cut, so a queue may be newer than the topic of its name.
+        saved += [queue for queue in page if queue.topic_id == topic_ids.get(TOPIC_PREFIX + queue.name)]
+        request = pb.ExportCloudQueuesRequest(after_name=page[-1].name)
     if not saved:
         return {}
 
@@ -71,7 +68,7 @@ async def restore_cloud_queues(
         request = pb.ImportCloudQueueRequest(queue=queue, standby_source=standby_source)
         try:
             await calls.ask(lambda stubs: stubs.backup_state.ImportCloudQueue, request, timeout_ms=_TIMEOUT_MS)
-        except (InvalidRequest, PreconditionFailed, UnsupportedVersion) as error:
+        except (InvalidRequest, PreconditionFailed) as error:
             problems[queue.name] = error.message
 
     await for_each(queues, restore, count_max=_IMPORTS_MAX)

@@ -6,7 +6,6 @@ A queue's messages and progress are its topic and that topic's queue state, whic
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -37,7 +36,6 @@ from logcluster.model.errors import (
     PreconditionFailed,
     QueueLocked,
     QueueNotFound,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
@@ -81,9 +79,8 @@ class DeadLetterExchanges:
         self._options: dict[TopicId | None, QueueOptions] = {}
 
     async def read(self) -> None:
-        with suppress(UnsupportedVersion):
-            listing = await self._routing.definitions(with_bindings=False)
-            self._options = {queue.topic_id: queue.options for queue in listing.queues}
+        listing = await self._routing.definitions(with_bindings=False)
+        self._options = {queue.topic_id: queue.options for queue in listing.queues}
 
     def kept_in(self, queue: NamedQueue) -> NamedQueue:
         """Return the queue with the exchange that it had, if it has none now."""
@@ -110,10 +107,7 @@ async def save_definitions(
     """Write the definitions that belong to the topics of a cut, if there are any, and return their counts."""
     if not is_whole_cluster and not any(name.startswith(RESOURCE_PREFIXES) for name in topic_ids):
         return {}
-    try:
-        listing = await routing.definitions()
-    except UnsupportedVersion:
-        return {}
+    listing = await routing.definitions()
     if listing.is_partial:
         warnings.append(HIDDEN)
     # They are read after the cut, so a queue may be newer than the topic of its name.
@@ -174,8 +168,8 @@ async def restore_definitions(
     async def store(policies: Collection[Policy], deleted: Collection[Policy]) -> bool:
         try:
             await change_policies(routing, policies, deleted)
-        except (PreconditionFailed, UnsupportedVersion, ClusterAuthorizationFailed) as error:
-            if replaces_policies and not isinstance(error, UnsupportedVersion):
+        except (PreconditionFailed, ClusterAuthorizationFailed) as error:
+            if replaces_policies:
                 raise  # the promotion would open the queues without their policies
             conflicts.append(f"the AMQP policies were not restored: {error.message}")
             return False
@@ -190,16 +184,13 @@ async def restore_definitions(
         if replaces_policies and await store(plan.overrides, ()):  # a forced promotion cannot be refused
             warnings.extend(_promotion_warnings(plan))
 
-    try:
-        await in_order(definitions.virtual_hosts, restore)
-        if definitions.policies or replaces_policies:  # first, so that the topics keep the settings that they had
-            await restore_policies()
-        await _declare_owing(list(filter(has_former_exchange, definitions.queues)), restore, store)
-        others = tuple(queue for queue in definitions.queues if not has_former_exchange(queue))
-        rest = replace(definitions, virtual_hosts=(), policies=(), queues=others)
-        await in_order(entries_of(rest), restore)
-    except UnsupportedVersion as error:
-        conflicts.append(f"the AMQP definitions were not restored: {error.message}")
+    await in_order(definitions.virtual_hosts, restore)
+    if definitions.policies or replaces_policies:  # first, so that the topics keep the settings that they had
+        await restore_policies()
+    await _declare_owing(list(filter(has_former_exchange, definitions.queues)), restore, store)
+    others = tuple(queue for queue in definitions.queues if not has_former_exchange(queue))
+    rest = replace(definitions, virtual_hosts=(), policies=(), queues=others)
+    await in_order(entries_of(rest), restore)
     warnings += _shortened(conflicts)
     return _counts(restored)
 

@@ -83,7 +83,7 @@ async def log_topics(read_section: ReadSection, names: Collection[str]) -> set[s
 
 def _is_persistent(key: bytes, value: bytes, kept: set[int]) -> bool:
     """Leave out the sessions that end with their connection, and the chunks of deleted ones."""
-    if key == records.MAPS:  # only former maps are needed, and brokers before 0.14.0 refuse the record
+    if key == records.MAPS:  # only former maps are needed
         return len(decode_record(key, value).maps) > 1
     if key[:1] == records.SESSION and decode_record(key, value).expiry_s:
         kept.add(records.number_of(key))
@@ -193,7 +193,6 @@ class MqttRestore:
 
         Raises:
             BackupRefused: it has another number of session shards.
-            UnsupportedVersion: it does not support MQTT.
         """
         if not self._shard_count:
             return []

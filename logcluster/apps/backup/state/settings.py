@@ -14,7 +14,7 @@ TIMEOUT_MS = 120_000
 
 
 async def read_topic_defaults(context: Context) -> Mapping[str, str]:
-    """Return a cluster's topic defaults. Only one broker is asked, and an older one omits the names."""
+    """Return a cluster's topic defaults. Only one broker is asked."""
     request = admin_pb2.DescribeSettingsRequest(names=TOPIC_KEYS, local=True)
     response = await AdminCalls(context).ask(lambda stubs: stubs.admin.DescribeSettings, request)
     return defaults_in({one.name: one.value for one in response.nodes[0].values if one.source == "cluster"})

@@ -151,7 +151,7 @@ def _sample_of(queue: NamedQueue, counts: QueueCounts | LogClusterError, at_ms: 
     if queue.owner is not None:
         return Sample(at_ms, queue.owner.broker_id, figures)
     if (totals := counts.totals) is None:
-        return _unknown(queue, "the cluster is a standby, or a broker is older than version 0.14")
+        return _unknown(queue, "the cluster is a standby")
     figures |= {
         "publish": totals.published_count,
         "deliver_get": totals.delivered_count,
