@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from logcluster.model.errors import UnsupportedVersion
 from logcluster.model.sizes import format_size
 from logcluster.overview import backlog_checks, cluster_checks
 from logcluster.overview.balance_checks import balance
@@ -156,7 +155,7 @@ def _unanswered(now: Snapshot) -> list[Check]:
     return [
         cluster_checks.not_checked(_CHECK_OF_FIELD[field], error.message)
         for field, error in now.errors.items()
-        if field in _CHECK_OF_FIELD and not is_denial(error) and not isinstance(error, UnsupportedVersion)
+        if field in _CHECK_OF_FIELD and not is_denial(error)
     ]
 
 

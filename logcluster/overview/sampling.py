@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed, UnsupportedVersion
+from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed
 from logcluster.model.ids import TopicPartition
 from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
 from logcluster.overview.backlog_sampling import BacklogSampler
@@ -305,10 +305,7 @@ class Sampler:
 
 async def ask_rights(client: Client) -> Rights:
     """Ask what the caller may see. Unlike a denied request, this leaves nothing in the audit log."""
-    try:
-        caller = await client.admin.who_am_i()
-    except UnsupportedVersion:
-        return Rights()
+    caller = await client.admin.who_am_i()
     if caller.is_super or not caller.rights_apply:
         return Rights()
     check = client.admin.check_acl

@@ -45,7 +45,7 @@ def principal_of(text: str) -> str:
 
 
 def principal_filter_of(text: str) -> str:
-    """As `principal_of`, but `user:shop` selects the ACLs that earlier versions stored for it, as `User:user:shop`."""
+    """As `principal_of`, but `user:shop` selects the ACLs that release 0.2.0 stored for it, as `User:user:shop`."""
     return principal_of(text if text.startswith((USER, ROLE)) else USER + text)
 
 

@@ -282,14 +282,12 @@ async def _stalled_queues(client: Client, *, timeout_ms: int) -> list[str] | Non
     """None if a broker does not respond in time; the other checks must not wait for it."""
     import asyncio
 
-    from logcluster.model.errors import LogClusterError, UnsupportedVersion
+    from logcluster.model.errors import LogClusterError
     from logcluster.overview.text import stall_name
 
     try:
         async with asyncio.timeout(timeout_ms / 1000):
             return [stall_name(stall) for stall in await client.admin.queues.stalls() if stall.is_fault]
-    except UnsupportedVersion:
-        return []  # a release without queues
     except (LogClusterError, TimeoutError):
         return None
 
@@ -323,7 +321,7 @@ async def _sees_every_topic(client: Client) -> bool:
     try:
         return (await client.admin.check_acl(AclOperation.DESCRIBE, ResourceType.TOPIC, ANY)).is_allowed
     except LogClusterError:
-        return True  # an older cluster hides nothing
+        return True  # the report of an unhealthy cluster must still be printed
 
 
 def _what_is_wrong(health: dict[str, object]) -> str:

@@ -27,7 +27,7 @@ from logcluster.cli.doctor.access import (
     rights,
 )
 from logcluster.cli.doctor.network import Carrier, Network, reason_of
-from logcluster.model.errors import BrokerNotAvailable, LogClusterError, UnsupportedVersion
+from logcluster.model.errors import BrokerNotAvailable, LogClusterError
 from logcluster.model.external import no_external_address
 from logcluster.model.ids import Endpoint
 from logcluster.overview.backlog_checks import QUESTIONS, Question, not_answered
@@ -335,7 +335,7 @@ class Examination:
         return not_checked("partition-moves", problem.text) if found is None else moves(found)
 
     async def _balancing(self, endpoint: Endpoint) -> list[Check]:
-        """Report only work in progress. If there is no answer, the cluster is too old or other checks fail."""
+        """Report only work in progress. If there is no answer, other checks fail."""
         status, _ = await self._try(self._network.ask(endpoint, lambda client: client.admin.describe_balance()))
         return [] if status is None or status.is_idle else [balance(status)]
 
@@ -355,17 +355,15 @@ class Examination:
             if not broker.host:
                 return not_checked("transactions", f"broker {broker.broker_id} has no external address")
             part, problem = await self._try(self._network.open_transactions(broker.grpc_endpoint))
-            if part is None and not isinstance(problem.error, UnsupportedVersion):  # older brokers have none
+            if part is None:
                 return not_checked("transactions", f"broker {broker.broker_id}: {problem.text}")
-            found += part or ()
+            found += part
         return transactions(found)
 
     async def _access(self, endpoint: Endpoint, *, nodes: Sequence[Endpoint]) -> list[Check]:
         """Check the caller's authentication and its permissions on the requested resources."""
         found, problem = await self._try(self._network.ask(endpoint, ask_who))
         if found is None:
-            if isinstance(problem.error, UnsupportedVersion):
-                return [passed(LOGIN, "", "the cluster's version does not support users")]
             step = self._next_step(problem, "")
             return [failed(LOGIN, "", problem.text, step) if step else not_checked(LOGIN, problem.text)]
         results = [login(found, is_far=self._is_far)]
@@ -400,8 +398,6 @@ class Examination:
         found, problem = await self._try(self._network.ask(endpoint, question.ask))
         if problem.error is None:
             return question.judge(found, self._clock.now_ms())
-        if isinstance(problem.error, UnsupportedVersion):
-            return [passed(question.name, "", "none: the cluster's version does not support them")]
         if is_refusal(problem.error):
             step = f"run the check as a super user, or as a user who may run `{question.command}`"
             return [warned(question.name, "", f"{NOT_CHECKED}{problem.text}", step)]

@@ -39,7 +39,6 @@ from logcluster.model.errors import (
     LogClusterError,
     NotReady,
     TopicAuthorizationFailed,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import Endpoint, TopicPartition
 from logcluster.model.queues import QueueStall
@@ -433,8 +432,6 @@ def test_who_this_is_to_the_cluster(network: FakeNetwork) -> None:
     assert "anyone who can reach the cluster" in checks(exit_code=0)["login", ""]["found"]
     network.addresses = {host: ["127.0.0.1"] for host in network.addresses}
     assert checks()["login", ""]["status"] == "ok", "nobody else reaches it"
-    network.work.error = UnsupportedVersion("no such service")
-    assert checks()["login", ""]["status"] == "ok"
 
 
 def test_rules_for_everybody_are_a_warning_unless_authentication_is_required(network: FakeNetwork) -> None:
@@ -532,7 +529,6 @@ def test_transactions_that_hang_are_named_with_what_they_wait_for(network: FakeN
     network.transactions["b0.example"] = [transaction("young", 69_000), transaction("left", 71_000)]
     stuck = transaction("stuck", 500_000, "committing", partitions=(TopicPartition("orders", 3),), groups=("billing",))
     network.transactions["b2.example"] = [stuck]
-    network.transactions["b1.example"] = UnsupportedVersion("an older broker")
     check = checks(exit_code=1)["transactions", ""]
     assert check["found"] == (
         "2 open for longer than their timeout: stuck (500 s, committing, waiting for orders-3, group billing), "
@@ -728,8 +724,6 @@ def test_work_that_cannot_be_counted_in_time_is_said(network: FakeNetwork) -> No
     network.work.error = BrokerNotAvailable("nobody there")
     found = checks(exit_code=0)
     assert found["dead-letters", ""]["next"] == "run `logcluster doctor --timeout 30`"
-    network.work.error = UnsupportedVersion("an older broker")
-    assert not bad(checks(exit_code=0), "warning")
 
 
 @pytest.mark.parametrize(("is_super", "rights_apply"), [(False, True), (True, True), (False, False)])

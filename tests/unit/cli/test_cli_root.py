@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 
@@ -10,7 +9,6 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from logcluster.cli import app
 from logcluster.cli.root import COMPLETION_VARIABLE, PARTS, build, named_command
 
 EVERY_NAME = [name for part in PARTS for name in part.names]
@@ -57,14 +55,6 @@ finally:
     assert not any(f"logcluster.cli.{name}'" in finished.stderr for name in ("sim", "bench", "debug", "admin.users"))
 
 
-def test_console_scripts_of_the_first_release_still_work() -> None:
-    program = (
-        "import sys; from logcluster.cli.app import main; sys.argv = ['logcluster', '--version']; sys.exit(main())"
-    )
-    finished = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
-    assert finished.stdout.startswith("logcluster ")
-
-
 @pytest.mark.parametrize(
     ("environment", "name"),
     [
@@ -82,16 +72,3 @@ def test_console_scripts_of_the_first_release_still_work() -> None:
 )
 def test_what_is_completed_is_known_once_the_cursor_is_behind_it(environment: dict[str, str], name: str | None) -> None:
     assert named_command([], {COMPLETION_VARIABLE: "complete_bash", **environment}) == name
-
-
-def test_a_console_script_of_the_first_release_works(monkeypatch, capsys) -> None:
-    monkeypatch.setenv("GRPC_VERBOSITY", "")
-    monkeypatch.delenv("GRPC_VERBOSITY")
-    monkeypatch.setattr(sys, "argv", ["logcluster", "--version"])
-
-    with pytest.raises(SystemExit) as ended:
-        app.main()
-
-    assert not ended.value.code
-    assert capsys.readouterr().out.startswith("logcluster ")
-    assert os.environ["GRPC_VERBOSITY"] == "ERROR", "grpc would report failed TLS handshakes by itself"

@@ -397,7 +397,7 @@ def test_a_full_disk_is_named_whatever_share_is_left() -> None:
     view = both(full, full)
 
     assert view.brokers[0].log_directory_full
-    assert view.brokers[1].log_directory_full is None, "a broker of an earlier version does not say"
+    assert view.brokers[1].log_directory_full is None, "the metric is missing"
     assert problems_of(view) == ["broker 1: its disk is full"]
 
 
