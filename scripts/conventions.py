@@ -206,7 +206,6 @@ TEXT_READERS: Final = {
     "api/cloud/sqs/codecs.py": "msgspec",
     "apps/apply/toml_reader.py": "tomllib",
     "client/legacy.py": "asyncio",
-    "model/error_reasons.py": "older brokers",
     "codecs/pydantic_codec.py": "pydantic",
     "objects/bucket.py": "obstore",
     "schemas/formats/json_graph.py": "jsonschema-rs",

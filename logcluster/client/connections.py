@@ -424,7 +424,7 @@ class Connections:
         attempt_ms: int = _ATTEMPT_MS_FIRST,
         on_failure: Callable[[LogClusterError], None] | None = None,
     ) -> Response:
-        """Ask each candidate until one answers; only those that cannot be reached, or are too old, lead to the next."""
+        """Ask each candidate until one answers. Go on only if it is unreachable or does not know the call."""
         self.origin.check()
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         candidates = self._candidates()

@@ -341,7 +341,7 @@ class Metadata:
             )
 
     async def _fetch_leaders(self) -> None:
-        """Ask who leads what is awaited; about everything if a topic is gone, or the broker knows no such question."""
+        """Ask who leads what is awaited, or about everything if a topic is gone."""
         awaited, self._awaited = self._awaited, {}
         request = metadata_pb2.GetMetadataRequest()
         by_topic: dict[str, metadata_pb2.TopicLeaders] = {}

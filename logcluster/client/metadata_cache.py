@@ -140,7 +140,7 @@ class TopicFacts:
 
 
 class ProducerDefaults(NamedTuple):
-    """The settings of a topic that producers follow. Older brokers leave them empty."""
+    """The settings of a topic that producers follow. They are empty while the topic is unknown."""
 
     compression: str = ""
     partitioner: str = ""

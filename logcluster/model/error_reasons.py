@@ -2,8 +2,6 @@
 
 from typing import Final
 
-from logcluster.model.errors import LogClusterError
-
 CONNECTION_REFUSED: Final = "connection_refused"
 CONNECTION_CLOSED: Final = "connection_closed"
 """The peer closed or reset a new connection, or responded in another protocol."""
@@ -11,8 +9,3 @@ CONNECTION_TIMED_OUT: Final = "connection_timed_out"
 NO_CREDENTIALS: Final = "no_credentials"
 TOKEN_EXPIRED: Final = "token_expired"
 WRONG_QUOTA_ENTITY: Final = "wrong_quota_entity"
-
-
-def lacks_credentials(error: LogClusterError) -> bool:
-    """Whether a broker refused the client because it sent no credentials. Up to 0.13, only its text says so."""
-    return error.facts.get("reason") == NO_CREDENTIALS or "sent no credentials" in error.message

@@ -27,6 +27,6 @@ def no_external_address(error_type: type[LogClusterError], broker_id: int) -> Lo
     """Build the error for an outside client that needs a broker which it cannot reach."""
     return error_type(
         f"broker {broker_id} has no external address",
-        hint=f"set `external.host` on broker {broker_id}; after an upgrade, also run `logcluster cluster upgrade`",
+        hint=f"set `external.host` on broker {broker_id}",
         broker_id=broker_id,
     )

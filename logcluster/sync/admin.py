@@ -230,7 +230,6 @@ class BlockingAdmin(Blocking, of=_Admin):
         Raises:
             InvalidConfig: A setting is invalid or requires a higher feature level. Nothing was changed.
             InvalidGroupId: The group name is invalid.
-            UnsupportedVersion: A node runs a version without group settings.
         """
         self._wait(self._target.alter_group_config(group, set, unset=unset, validate_only=validate_only))
 
@@ -277,7 +276,6 @@ class BlockingAdmin(Blocking, of=_Admin):
         Raises:
             InvalidConfig: A setting is unknown, invalid or not dynamic. Nothing was changed.
             NotFound: There is no such node.
-            UnsupportedVersion: The cluster is below feature level 3.
         """
         return self._wait(
             self._target.alter_settings(set, unset=unset, broker_id=broker_id, validate_only=validate_only)
@@ -411,7 +409,6 @@ class BlockingAdmin(Blocking, of=_Admin):
 
         Raises:
             InvalidRequest: A node is offline or supports no higher level.
-            UnsupportedVersion: The active controller or the contacted broker is too old.
         """
         return self._wait(self._target.upgrade_cluster(validate_only=validate_only))
 
@@ -489,9 +486,6 @@ class BlockingAdmin(Blocking, of=_Admin):
             throttle_bytes_per_second: Limits what each broker sends and receives for all moves with this throttle
                 together. 0 is unlimited. By default, a move in progress keeps its throttle, and a new move has none.
             validate_only: Check the request without changing anything.
-
-        Raises:
-            UnsupportedVersion: The cluster is below feature level 3.
         """
         return self._wait(
             self._target.move_partitions(
@@ -629,11 +623,7 @@ class BlockingAdmin(Blocking, of=_Admin):
         return self._wait(self._target.describe_balance())
 
     def who_am_i(self) -> CallerFacts:
-        """Return the identity that the cluster assigns to this client.
-
-        Raises:
-            UnsupportedVersion: The broker runs a version without users.
-        """
+        """Return the identity that the cluster assigns to this client."""
         return self._wait(self._target.who_am_i())
 
     def create_user(
@@ -726,7 +716,6 @@ class BlockingAdmin(Blocking, of=_Admin):
         Raises:
             UserNotFound: The user does not exist.
             InvalidRequest: The user already has five keys, or the cluster has no `security.secret_file`.
-            UnsupportedVersion: The cluster is below feature level 3.
         """
         return self._wait(self._target.create_access_key(user))
 

@@ -10,10 +10,7 @@ from logcluster.sync.blocking import Blocking
 
 
 class BlockingMqttAdmin(Blocking, of=_MqttAdmin):
-    """The admin calls for the sessions and retained messages of MQTT clients. Available as `Admin.mqtt`.
-
-    Every call raises `UnsupportedVersion` if the brokers do not support MQTT.
-    """
+    """The admin calls for the sessions and retained messages of MQTT clients. Available as `Admin.mqtt`."""
 
     _target: _MqttAdmin
 

@@ -55,7 +55,6 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
 
         Raises:
             ClusterAuthorizationFailed: The caller lacks the describe-configs permission on the cluster.
-            UnsupportedVersion: The broker runs a version before 0.13.0.
         """
         return self._wait(self._target.configured_groups())
 

@@ -15,8 +15,7 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
     """The admin calls for what AMQP clients use. Available as `Admin.routing`.
 
     Declaring an equivalent entry again, and deleting one that does not exist, succeed and change nothing. On a
-    cluster with users, a virtual host must be created before its entries. Every call raises
-    `UnsupportedVersion` if the brokers are older than version 0.13.
+    cluster with users, a virtual host must be created before its entries.
     """
 
     _target: _RoutingAdmin
@@ -32,7 +31,7 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
             virtual_host: Only the entries of this virtual host. By default, those of all.
             with_bindings: Whether to list the bindings, of which there can be many.
             name: Only the exchange and the queue of this name, and their bindings, in `virtual_host` or `/`. The
-                caller must be allowed to describe it. Brokers older than version 0.14 ignore this argument.
+                caller must be allowed to describe it.
         """
         return self._wait(self._target.definitions(virtual_host, with_bindings=with_bindings, name=name))
 
@@ -148,7 +147,6 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
 
         Raises:
             PreconditionFailed: The pattern, a key or a value is invalid.
-            UnsupportedVersion: The cluster is below feature level 4.
         """
         self._wait(self._target.set_policy(policy))
 
@@ -176,7 +174,7 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
     ) -> bool:
         """Publish one message, wait until it is stored, and return whether it has reached a queue.
 
-        The call is not retried, and after an error some queues may have the message. It requires version 0.14.
+        The call is not retried, and after an error some queues may have the message.
 
         Args:
             exchange: The exchange, or an empty string for the default one.
@@ -201,7 +199,7 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
         outcome: Literal["requeue", "ack", "reject"] = "requeue",
         virtual_host: str = "/",
     ) -> list[FetchedMessage]:
-        """Return the next ready messages of a queue, for inspection. It requires version 0.14.
+        """Return the next ready messages of a queue, for inspection.
 
         Args:
             name: The queue.

@@ -141,7 +141,7 @@ def error_from_rpc(error: grpc.aio.AioRpcError) -> LogClusterError:
     if code is StatusCode.CANCELLED:
         return errors.Disconnected(f"the call was cancelled: {details}", status=code.name)
     if code is StatusCode.UNIMPLEMENTED:
-        return errors.UnsupportedVersion(details, status=code.name)
+        return errors.UnsupportedVersion(f"the server does not support this call: {details}", status=code.name)
     return errors.UnknownServerError(details, status=code.name)
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.connections import Stubs
 from logcluster.model.balance import BalancePlan, BalanceStatus
-from logcluster.model.errors import InvalidRequest, RequestTimedOut, UnsupportedVersion
+from logcluster.model.errors import InvalidRequest, RequestTimedOut
 from logcluster.wire.balance_messages import plan_from_pb, status_from_pb
 from logcluster.wire.gen.logcluster.v1 import balance_pb2 as pb
 
@@ -33,7 +33,7 @@ async def rebalance(calls: AdminCalls, throttle: int | None = None, **flags: boo
 
 async def describe(calls: AdminCalls) -> BalanceStatus:
     """Return the status of the balancer."""
-    return status_from_pb(await _ask(calls, lambda stubs: stubs.admin.DescribeBalance, pb.DescribeBalanceRequest()))
+    return status_from_pb(await calls.ask(lambda stubs: stubs.admin.DescribeBalance, pb.DescribeBalanceRequest()))
 
 
 def _checked(throttle: int | None) -> int | None:
@@ -48,17 +48,7 @@ async def _plan(calls: AdminCalls, method: Callable[[Stubs], Callable[..., Any]]
     """Repeat the request until the plan is ready. The controller holds each attempt for up to a second."""
     clock = calls.context.clock
     deadline_ms = clock.monotonic_ms() + PLANNING_TIMEOUT_MS
-    while (plan := plan_from_pb(await _ask(calls, method, request))) is None:
+    while (plan := plan_from_pb(await calls.ask(method, request))) is None:
         if clock.monotonic_ms() > deadline_ms:
             raise RequestTimedOut(f"the controller did not complete a plan within {PLANNING_TIMEOUT_MS // 1000} s")
     return plan
-
-
-async def _ask(calls: AdminCalls, method: Callable[[Stubs], Callable[..., Any]], request: object) -> Any:
-    try:
-        return await calls.ask(method, request)
-    except UnsupportedVersion as error:
-        raise UnsupportedVersion(
-            "decommissions and rebalances require feature level 3, which this cluster has not reached",
-            hint="upgrade every node, then run `logcluster cluster upgrade`",
-        ) from error

@@ -21,7 +21,7 @@ from logcluster.client.admin import (
     topics as topic_calls,
 )
 from logcluster.client.admin.calls import ATTEMPT_MS, AdminCalls
-from logcluster.client.admin.config_values import config_changes, config_values, of_groups
+from logcluster.client.admin.config_values import config_changes, config_values
 from logcluster.client.admin.descriptions import (
     ClusterFacts,
     ConfigValue,
@@ -53,7 +53,6 @@ from logcluster.client.records import Point
 from logcluster.model.balance import BalancePlan, BalanceStatus
 from logcluster.model.errors import (
     LogClusterError,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicPartition
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, metadata_pb2
@@ -283,13 +282,12 @@ class Admin:
         Raises:
             InvalidConfig: A setting is invalid or requires a higher feature level. Nothing was changed.
             InvalidGroupId: The group name is invalid.
-            UnsupportedVersion: A node runs a version without group settings.
         """
         set_values, unset_keys = config_changes(set, unset)
         request = admin_pb2.AlterGroupConfigRequest(
             group=group, set=set_values, unset=unset_keys, validate_only=validate_only
         )
-        await of_groups(self._calls.ask(lambda stubs: stubs.admin.AlterGroupConfig, request))
+        await self._calls.ask(lambda stubs: stubs.admin.AlterGroupConfig, request)
 
     async def describe_group_config(self, group: str) -> dict[str, ConfigValue]:
         """Return all settings of a group by key, including defaults.
@@ -298,7 +296,7 @@ class Admin:
             group: The group name.
         """
         request = admin_pb2.DescribeGroupConfigRequest(group=group)
-        response = await of_groups(self._calls.ask(lambda stubs: stubs.admin.DescribeGroupConfig, request))
+        response = await self._calls.ask(lambda stubs: stubs.admin.DescribeGroupConfig, request)
         return config_values(response.entries)
 
     # Node settings.
@@ -338,7 +336,6 @@ class Admin:
         Raises:
             InvalidConfig: A setting is unknown, invalid or not dynamic. Nothing was changed.
             NotFound: There is no such node.
-            UnsupportedVersion: The cluster is below feature level 3.
         """
         return await node_settings.alter(self._calls, set, unset, broker_id=broker_id, validate_only=validate_only)
 
@@ -505,17 +502,9 @@ class Admin:
 
         Raises:
             InvalidRequest: A node is offline or supports no higher level.
-            UnsupportedVersion: The active controller or the contacted broker is too old.
         """
         request = admin_pb2.UpgradeClusterRequest(validate_only=validate_only)
-        try:
-            return upgrade_facts(await self._calls.ask(lambda stubs: stubs.admin.UpgradeCluster, request))
-        except UnsupportedVersion as error:
-            raise UnsupportedVersion(
-                "the cluster stays at feature level 1: the active controller runs a version that supports no higher "
-                "level",
-                hint="upgrade every node, then try again",
-            ) from error
+        return upgrade_facts(await self._calls.ask(lambda stubs: stubs.admin.UpgradeCluster, request))
 
     async def add_voter(
         self, node_id: int, *, address: str | None = None, wait: bool = True, timeout_ms: int | None = None
@@ -606,9 +595,6 @@ class Admin:
             throttle_bytes_per_second: Limits what each broker sends and receives for all moves with this throttle
                 together. 0 is unlimited. By default, a move in progress keeps its throttle, and a new move has none.
             validate_only: Check the request without changing anything.
-
-        Raises:
-            UnsupportedVersion: The cluster is below feature level 3.
         """
         return await move_calls.move(self._calls, targets, throttle_bytes_per_second, validate_only=validate_only)
 

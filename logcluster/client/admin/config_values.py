@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Iterable, Mapping, Sequence
-from typing import TypeVar
+from collections.abc import Iterable, Mapping, Sequence
 
 from logcluster.client.admin.descriptions import ConfigValue
-from logcluster.model.errors import UnsupportedVersion
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
-
-Answer = TypeVar("Answer")
 
 
 def config_text(value: object) -> str:
@@ -45,19 +41,3 @@ def config_values(entries: Iterable[admin_pb2.ConfigEntry]) -> dict[str, ConfigV
         )
         for entry in entries
     }
-
-
-async def of_groups(answer: Awaitable[Answer]) -> Answer:
-    """Wait for an answer about the settings of groups.
-
-    Raises:
-        UnsupportedVersion: a node that was asked is too old to know any.
-        LogClusterError: as `answer` does.
-    """
-    try:
-        return await answer
-    except UnsupportedVersion as error:
-        raise UnsupportedVersion(
-            "a node of the cluster runs a version that does not support group settings",
-            hint="upgrade every node; `logcluster cluster upgrade --dry-run` lists the remaining ones",
-        ) from error

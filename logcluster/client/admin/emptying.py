@@ -18,7 +18,6 @@ from logcluster.model.errors import (
     OffsetOutOfRange,
     TopicAuthorizationFailed,
     UnknownTopicOrPartition,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import SCHEMAS_TOPIC, is_internal
@@ -204,10 +203,7 @@ async def _unless_refused(call: Awaitable[Found], timeout_ms: int | None = None)
 
 async def _lists_all_groups(admin: Admin) -> bool:
     """Listings silently omit what the caller may not describe, unless it may describe the cluster."""
-    try:
-        caller = await admin.who_am_i()
-    except UnsupportedVersion:
-        return True  # a version without users
+    caller = await admin.who_am_i()
     if caller.is_super or not caller.rights_apply:
         return True
     return (await admin.check_acl(AclOperation.DESCRIBE, ResourceType.CLUSTER, CLUSTER_NAME)).is_allowed

@@ -210,9 +210,8 @@ def group_listing(broker_id: int, listing: groups_pb2.GroupListing) -> GroupList
         member_count=listing.member_count,
         group_epoch=listing.group_epoch,
         coordinator_id=broker_id,
-        # Brokers of earlier versions know one kind.
-        kind=listing.kind or "consumer",
-        protocol_type=listing.protocol_type or "consumer",
+        kind=listing.kind,
+        protocol_type=listing.protocol_type,
     )
 
 
@@ -227,8 +226,8 @@ def group_facts(description: groups_pb2.GroupDescription) -> GroupFacts:
         coordinator_id=description.coordinator_id,
         members=tuple(_member_facts(member) for member in description.members),
         offsets=committed_offsets(description.offsets),
-        kind=description.kind or "consumer",
-        protocol_type=description.protocol_type or "consumer",
+        kind=description.kind,
+        protocol_type=description.protocol_type,
         hidden_topic_count=description.hidden_topic_count,
     )
 

@@ -17,7 +17,6 @@ from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
     NotFound,
-    UnsupportedVersion,
 )
 from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import mqtt_pb2 as pb
@@ -55,10 +54,7 @@ class RetainedPage:
 
 
 class MqttAdmin:
-    """The admin calls for the sessions and retained messages of MQTT clients. Available as `Admin.mqtt`.
-
-    Every call raises `UnsupportedVersion` if the brokers do not support MQTT.
-    """
+    """The admin calls for the sessions and retained messages of MQTT clients. Available as `Admin.mqtt`."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -94,7 +90,7 @@ class MqttAdmin:
                 return error
             return response or CoordinatorNotAvailable("the broker does not know the shard yet")
 
-        with _explaining():
+        with _checking_text():
             shards = await self._find()
             results = await fan_out(ask, range(len(shards.shards)), limit=_SHARDS_AT_A_TIME)
         errors = {index: result for index, result in enumerate(results) if isinstance(result, LogClusterError)}
@@ -112,7 +108,7 @@ class MqttAdmin:
         Raises:
             NotFound: There is no such session.
         """
-        with _explaining():
+        with _checking_text():
             request = pb.DescribeMqttSessionRequest(name=name)
             response = await self._ask_leader("DescribeMqttSession", request, name)
         if response is None:
@@ -129,7 +125,7 @@ class MqttAdmin:
             Whether the session existed, or may have been deleted by an attempt whose response was lost.
         """
         doubt = Doubt("the session was deleted")
-        with _explaining():
+        with _checking_text():
             request = pb.DeleteMqttSessionRequest(name=name)
             response = await self._ask_leader("DeleteMqttSession", request, name, doubt=doubt)
         return response is not None and (response.existed or doubt.is_there)
@@ -146,7 +142,7 @@ class MqttAdmin:
             payload_bytes_max: Return only this many bytes of each payload.
         """
         _check_limit(limit)
-        with _explaining():
+        with _checking_text():
             request = pb.ListRetainedMessagesRequest(
                 topic_filter=topic_filter,
                 after=after or "",
@@ -166,7 +162,7 @@ class MqttAdmin:
         if isinstance(topics, str):
             raise InvalidRequest("topics must be a list of topic names, not one string")
         names = list(topics)
-        with _explaining():
+        with _checking_text():
             for start in range(0, len(names), _TOPICS_PER_DELETION):
                 request = pb.DeleteRetainedMessagesRequest(topics=names[start : start + _TOPICS_PER_DELETION])
                 await self._calls.ask(lambda stubs: stubs.mqtt.DeleteRetainedMessages, request)
@@ -227,15 +223,8 @@ def _check_limit(limit: int) -> None:
 
 
 @contextmanager
-def _explaining() -> Iterator[None]:
+def _checking_text() -> Iterator[None]:
     try:
         yield
     except UnicodeError as error:
         raise InvalidRequest("client IDs and topics must be valid UTF-8") from error
-    except UnsupportedVersion as error:
-        if "status" not in error.facts:
-            raise
-        raise UnsupportedVersion(
-            "the cluster runs a version that does not support MQTT",
-            hint="upgrade every node; `logcluster cluster upgrade --dry-run` lists the remaining ones",
-        ) from error

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.config_values import config_changes
 from logcluster.client.admin.rights import name_list
-from logcluster.client.connections import Stubs
-from logcluster.model.errors import InvalidRequest, LogClusterError, UnsupportedVersion
+from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 _ID_MAX: Final = 2**31 - 1
@@ -66,7 +65,7 @@ async def describe(
     request = admin_pb2.DescribeSettingsRequest(
         names=map(_sendable, name_list(names)), node_id=_node_id(broker_id), metadata_offset_min=metadata_offset_min
     )
-    return settings_from_wire(await _ask(calls, lambda stubs: stubs.admin.DescribeSettings, request))
+    return settings_from_wire(await calls.ask(lambda stubs: stubs.admin.DescribeSettings, request))
 
 
 def settings_from_wire(response: admin_pb2.DescribeSettingsResponse) -> ClusterSettings:
@@ -109,7 +108,7 @@ async def alter(
         unset=map(_sendable, unset_keys),
         validate_only=validate_only,
     )
-    response = await _ask(calls, lambda stubs: stubs.admin.AlterSettings, request)
+    response = await calls.ask(lambda stubs: stubs.admin.AlterSettings, request)
     names = {*set_values, *unset_keys}
     try:
         # All settings are requested, because one of another version is unknown once it has been removed.
@@ -129,18 +128,6 @@ async def alter(
 def _all_unreachable(calls: AdminCalls, broker_id: int | None, error: LogClusterError) -> dict[int, str]:
     broker_ids = calls.context.metadata.cache.brokers if broker_id is None else (broker_id,)
     return dict.fromkeys(broker_ids, error.message)
-
-
-async def _ask(calls: AdminCalls, method: Callable[[Stubs], Callable[..., Any]], request: object) -> Any:
-    try:
-        return await calls.ask(method, request)
-    except UnsupportedVersion as error:
-        if "status" not in error.facts:  # the broker knows the call
-            raise
-        raise UnsupportedVersion(
-            "a node of the cluster runs a version that does not support dynamic settings",
-            hint="upgrade every node; `logcluster cluster upgrade --dry-run` lists the remaining ones",
-        ) from error
 
 
 def _node_id(broker_id: int | None) -> int | None:

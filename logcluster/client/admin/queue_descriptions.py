@@ -66,15 +66,12 @@ class QueuePartitionFacts:
     """The broker id of the leader."""
     stall: QueueStall | None = None
     """Why the queue makes no progress in this partition, or `None` if it is not stalled."""
-    has_receivers: bool | None = None
-    """Whether a receiver without a session, such as an SQS client, has asked for records in the last minute.
-
-    `None` if the leader is older than version 0.14.
-    """
+    has_receivers: bool = False
+    """Whether a receiver without a session, such as an SQS client, has asked for records in the last minute."""
     consumer_count: int | None = None
     """The consumers of an AMQP queue, including its other workers. `None` if no AMQP client is attached."""
     is_paused: bool = False
-    """Whether `queue.paused` stops deliveries. Always false if the leader is older than version 0.14."""
+    """Whether `queue.paused` stops deliveries."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,9 +144,7 @@ class QueueFacts:
             return "unknown"
         if not self.depth:
             return "idle"
-        if self.lacks_workers:
-            return "no-workers"
-        return "working" if self.consumer_count or self.has_receivers else "unknown"
+        return "no-workers" if self.lacks_workers else "working"
 
     @property
     def is_cloud_queue(self) -> bool:
@@ -161,8 +156,6 @@ class QueueFacts:
     @property
     def lacks_workers(self) -> bool:
         """Whether there are unfinished records, but no workers, consumers or receivers."""
-        if self.is_cloud_queue and self.partitions[0].has_receivers is None:
-            return False
         return bool(self.depth) and not (self.consumer_count or self.has_receivers)
 
     @property
@@ -242,7 +235,7 @@ def partition_facts(item: pb.QueuePartitionDescription) -> QueuePartitionFacts:
         leader_id=item.leader_id,
         stall=stall_from_message(item.stall) if item.HasField("stall") else None,
         is_paused=item.is_paused,
-        has_receivers=item.has_receivers if item.HasField("has_receivers") else None,
+        has_receivers=item.has_receivers,
         consumer_count=item.consumer_count if item.HasField("consumer_count") else None,
     )
 

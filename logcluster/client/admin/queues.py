@@ -49,7 +49,6 @@ from logcluster.model.errors import (
     RequestTimedOut,
     TopicAuthorizationFailed,
     UnknownTopicOrPartition,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicPartition
 from logcluster.model.queue_names import QueueName, amqp_name, cloud_name
@@ -108,7 +107,7 @@ class QueueAdmin:
         listings = await self.list(allow_partial=allow_partial)
         try:
             async with asyncio.timeout(_PATIENCE_MS / 1000 if allow_partial else None):
-                amqp = await self._amqp_definitions()
+                amqp = await self._routing.definitions(with_bindings=False)
         except (LogClusterError, TimeoutError) as error:
             if not allow_partial:
                 raise
@@ -124,7 +123,8 @@ class QueueAdmin:
         Args:
             name: The name that the queue's clients use, such as `orders`, or its group, such as `sqs.orders`.
         """
-        found = [amqp_name(one) for one in (await self._amqp_definitions()).queues if name in (one.name, one.topic)]
+        amqp = await self._routing.definitions(with_bindings=False)
+        found = [amqp_name(one) for one in amqp.queues if name in (one.name, one.topic)]
         for group in (name, TOPIC_PREFIX + name):
             if group.startswith(TOPIC_PREFIX) and is_valid_name(group.removeprefix(TOPIC_PREFIX)):
                 with suppress(QueueNotFound, UnknownTopicOrPartition, *DENIAL_TYPES.values()):
@@ -132,12 +132,6 @@ class QueueAdmin:
                         await self._of(group, [group], allow_partial=True)
                         found.append(cloud_name(group))
         return found
-
-    async def _amqp_definitions(self) -> DefinitionListing:
-        try:
-            return await self._routing.definitions(with_bindings=False)
-        except UnsupportedVersion:
-            return DefinitionListing()
 
     async def _list(self, request: pb.ListQueuesRequest, *, allow_partial: bool) -> _Listed:
         answers = await ask_every_coordinator(
@@ -159,7 +153,6 @@ class QueueAdmin:
 
         Raises:
             ClusterAuthorizationFailed: The caller lacks the describe-configs permission on the cluster.
-            UnsupportedVersion: The broker runs a version before 0.13.0.
         """
         request = admin_pb2.ListConfiguredGroupsRequest()
         response = await AdminCalls(self._context).ask(lambda stubs: stubs.admin.ListConfiguredGroups, request)
@@ -531,11 +524,9 @@ class QueueAdmin:
         """
         if not all(isinstance(topic, str) for topic in topics):
             raise TypeError(f"pass each topic name as a separate string argument, not {topics!r}")
-        listed, hidden_count, offline_count = await self._list(
+        found, hidden_count, offline_count = await self._list(
             pb.ListQueuesRequest(group=group, topics=topics), allow_partial=allow_partial
         )
-        # Brokers up to 0.2.0 list the queues of all groups.
-        found = [queue for queue in listed if queue.group == group and (not topics or queue.topic in topics)]
         if not found and offline_count:  # only a complete list shows that there is none
             return await self._of(group, topics)
         if not found and hidden_count:

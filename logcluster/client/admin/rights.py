@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -17,7 +17,6 @@ from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
     RequestTimedOut,
-    UnsupportedVersion,
     UserExists,
     UserNotFound,
 )
@@ -199,16 +198,9 @@ async def create_acls(calls: AdminCalls, acls: Iterable[Acl]) -> None:
 async def open_for_everybody(create: Callable[[list[Acl]], Awaitable[None]], existing: Container[Acl]) -> list[Acl]:
     """Add the ACLs that existing clients need before access control starts. Returns those that were added."""
     new = [rule for rule in rules_for_everybody() if rule not in existing]
-    of_mqtt = [rule for rule in new if rule.resource_type is ResourceType.MQTT_TOPIC]
-    added = [rule for rule in new if rule not in of_mqtt]
-    if added:
-        await create(added)
-    if of_mqtt:
-        # A cluster that is too old for this ACL has no MQTT clients.
-        with suppress(InvalidRequest, UnsupportedVersion):
-            await create(of_mqtt)
-            added += of_mqtt
-    return added
+    if new:
+        await create(new)
+    return new
 
 
 async def delete_acls(calls: AdminCalls, acl_filter: AclFilter) -> list[Acl]:

@@ -67,8 +67,7 @@ class RoutingAdmin:
     """The admin calls for what AMQP clients use. Available as `Admin.routing`.
 
     Declaring an equivalent entry again, and deleting one that does not exist, succeed and change nothing. On a
-    cluster with users, a virtual host must be created before its entries. Every call raises
-    `UnsupportedVersion` if the brokers are older than version 0.13.
+    cluster with users, a virtual host must be created before its entries.
     """
 
     def __init__(self, context: Context) -> None:
@@ -86,13 +85,13 @@ class RoutingAdmin:
             virtual_host: Only the entries of this virtual host. By default, those of all.
             with_bindings: Whether to list the bindings, of which there can be many.
             name: Only the exchange and the queue of this name, and their bindings, in `virtual_host` or `/`. The
-                caller must be allowed to describe it. Brokers older than version 0.14 ignore this argument.
+                caller must be allowed to describe it.
         """
 
         def read(page: pb.ListDefinitionsResponse) -> tuple[Definitions, bool]:
             return definitions_from_proto(page.definitions), page.is_partial
 
-        with _explaining():
+        with _checking_text():
             request = pb.ListDefinitionsRequest(virtual_host=virtual_host, omits_bindings=not with_bindings, name=name)
             pages = await self._calls.ask(
                 lambda stubs: partial(_read_all, stubs.routing.ListDefinitions, read), request
@@ -113,7 +112,7 @@ class RoutingAdmin:
         Args:
             queues: The queues. Only their virtual host and name matter.
         """
-        with _explaining():
+        with _checking_text():
             names = [pb.QueueName(virtual_host=queue.virtual_host, name=queue.name) for queue in queues]
             requests = [
                 pb.CountQueuesRequest(queues=names[start : start + _QUEUES_PER_REQUEST])
@@ -129,7 +128,7 @@ class RoutingAdmin:
         Args:
             name: The name that clients give when they connect.
         """
-        with _explaining():
+        with _checking_text():
             await self._ask("CreateVirtualHost", pb.CreateVirtualHostRequest(name=name))
 
     async def delete_virtual_host(self, name: str) -> None:
@@ -138,7 +137,7 @@ class RoutingAdmin:
         Args:
             name: The virtual host.
         """
-        with _explaining():
+        with _checking_text():
             await self._ask("DeleteVirtualHost", pb.DeleteVirtualHostRequest(name=name))
 
     async def declare_exchange(self, exchange: Exchange) -> None:
@@ -151,7 +150,7 @@ class RoutingAdmin:
             PreconditionFailed: The arguments are invalid, or the exchange exists with other attributes.
             ReservedName: The name is empty or starts with `amq.`.
         """
-        with _explaining():
+        with _checking_text():
             await self._ask("DeclareExchange", pb.DeclareExchangeRequest(exchange=exchange_to_proto(exchange)))
 
     async def delete_exchange(self, name: str, *, virtual_host: str = "/", if_unused: bool = False) -> None:
@@ -162,7 +161,7 @@ class RoutingAdmin:
             virtual_host: Its virtual host.
             if_unused: Raise `PreconditionFailed` if anything is bound to the exchange.
         """
-        with _explaining():
+        with _checking_text():
             request = pb.DeleteExchangeRequest(virtual_host=virtual_host, name=name, if_unused=if_unused)
             await self._ask("DeleteExchange", request)
 
@@ -177,7 +176,7 @@ class RoutingAdmin:
             QueueLocked: An exclusive queue has the name.
             ReservedName: The name is empty.
         """
-        with _explaining():
+        with _checking_text():
             response = await self._ask("DeclareNamedQueue", pb.DeclareNamedQueueRequest(queue=queue_to_proto(queue)))
         return queue_from_proto(response.queue)
 
@@ -192,7 +191,7 @@ class RoutingAdmin:
             if_unused: Raise `PreconditionFailed` if the queue has consumers.
             if_empty: Raise `PreconditionFailed` if the queue has any unfinished messages.
         """
-        with _explaining():
+        with _checking_text():
             queue = pb.QueueName(virtual_host=virtual_host, name=name)
             request = pb.DeleteNamedQueueRequest(queue=queue, if_unused=if_unused, if_empty=if_empty)
             await self._ask("DeleteNamedQueue", request)
@@ -207,7 +206,7 @@ class RoutingAdmin:
         Raises:
             QueueNotFound: The queue does not exist.
         """
-        with _explaining():
+        with _checking_text():
             request = pb.PurgeNamedQueueRequest(queue=pb.QueueName(virtual_host=virtual_host, name=name))
             return int((await self._ask("PurgeNamedQueue", request)).purged_count)
 
@@ -221,7 +220,7 @@ class RoutingAdmin:
             ExchangeNotFound: An exchange does not exist.
             QueueNotFound: The queue does not exist.
         """
-        with _explaining():
+        with _checking_text():
             await self._ask("Bind", pb.BindRequest(binding=binding_to_proto(binding)))
 
     async def unbind(self, binding: Binding) -> None:
@@ -230,7 +229,7 @@ class RoutingAdmin:
         Args:
             binding: The binding, with the routing key and the arguments that it was added with.
         """
-        with _explaining():
+        with _checking_text():
             await self._ask("Unbind", pb.UnbindRequest(binding=binding_to_proto(binding)))
 
     async def set_policy(self, policy: Policy) -> None:
@@ -241,7 +240,6 @@ class RoutingAdmin:
 
         Raises:
             PreconditionFailed: The pattern, a key or a value is invalid.
-            UnsupportedVersion: The cluster is below feature level 4.
         """
         await self.change_policies([policy])
 
@@ -263,7 +261,7 @@ class RoutingAdmin:
             policies: The policies to create or replace.
             delete: The policies to delete. Only their virtual host, name and `is_operator` matter.
         """
-        with _explaining(feature="AMQP policies"):
+        with _checking_text():
             request = pb.ChangePoliciesRequest(
                 stored=map(policy_to_proto, policies), deleted=map(policy_to_proto, delete)
             )
@@ -274,7 +272,7 @@ class RoutingAdmin:
     ) -> bool:
         """Publish one message, wait until it is stored, and return whether it has reached a queue.
 
-        The call is not retried, and after an error some queues may have the message. It requires version 0.14.
+        The call is not retried, and after an error some queues may have the message.
 
         Args:
             exchange: The exchange, or an empty string for the default one.
@@ -287,7 +285,7 @@ class RoutingAdmin:
             ExchangeNotFound: The exchange does not exist.
             QueueFull: A length limit has refused the message.
         """
-        with _explaining():
+        with _checking_text():
             encoded = encode_properties(properties or {})
             message = pb.RoutedMessage(exchange=exchange, routing_key=routing_key, properties=encoded, body=body)
             request = pb.PublishMessageRequest(virtual_host=virtual_host, message=message)
@@ -304,7 +302,7 @@ class RoutingAdmin:
         outcome: Literal["requeue", "ack", "reject"] = "requeue",
         virtual_host: str = "/",
     ) -> list[FetchedMessage]:
-        """Return the next ready messages of a queue, for inspection. It requires version 0.14.
+        """Return the next ready messages of a queue, for inspection.
 
         Args:
             name: The queue.
@@ -316,7 +314,7 @@ class RoutingAdmin:
         Raises:
             QueueNotFound: The queue does not exist.
         """
-        with _explaining():
+        with _checking_text():
             queue = pb.QueueName(virtual_host=virtual_host, name=name)
             request = pb.GetMessagesRequest(queue=queue, count=min(count, 2**31 - 1), outcome=outcome)
         response = await self._calls.ask_once(lambda stubs: stubs.routing.GetMessages, request)
@@ -338,7 +336,7 @@ class RoutingAdmin:
 
         async def ask(broker_id: int) -> list[ConnectionDescription] | LogClusterError:
             try:
-                with _explaining(f"broker {broker_id}"):
+                with _checking_text():
                     stream = self._context.connections.stubs(broker_id).routing.ListConnections
                     read = partial(_read_all, stream, lambda page: list(map(connection_from_proto, page.connections)))
                     pages = await call(read, pb.ListConnectionsRequest(), timeout_ms=_BROKER_TIMEOUT_MS)
@@ -370,7 +368,7 @@ class RoutingAdmin:
         """
         if broker_id not in await self._broker_ids() or not 0 <= connection_id < 1 << 64:
             raise NotFound(f"there is no connection {connection_id} on broker {broker_id}")
-        with _explaining(f"broker {broker_id}"):
+        with _checking_text():
             request = pb.CloseConnectionRequest(connection_id=connection_id, reason=reason)
             method = self._context.connections.stubs(broker_id).routing.CloseConnection
             await call(method, request, timeout_ms=self._calls.timeout_ms(None, ATTEMPT_MS))
@@ -398,18 +396,11 @@ async def _read_all(method: Any, read: Callable[[Any], Any], request: object, **
 
 
 @contextmanager
-def _explaining(who: str = "the cluster", feature: str = "AMQP") -> Iterator[None]:
+def _checking_text() -> Iterator[None]:
     try:
         yield
     except UnicodeError as error:
         raise InvalidRequest("names and routing keys must be valid UTF-8") from error
-    except UnsupportedVersion as error:
-        if "status" not in error.facts:
-            raise
-        raise UnsupportedVersion(
-            f"{who} runs a version that does not support {feature}",
-            hint="upgrade every node; `logcluster cluster upgrade --dry-run` lists the remaining ones",
-        ) from error
 
 
 def _counts(count: pb.QueueCount) -> QueueCounts | LogClusterError:

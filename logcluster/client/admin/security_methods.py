@@ -25,11 +25,7 @@ class _Admin(Protocol):
 
 
 async def who_am_i(self: _Admin) -> CallerFacts:
-    """Return the identity that the cluster assigns to this client.
-
-    Raises:
-        UnsupportedVersion: The broker runs a version without users.
-    """
+    """Return the identity that the cluster assigns to this client."""
     return await rights.who_am_i(self._calls)
 
 
@@ -131,7 +127,6 @@ async def create_access_key(self: _Admin, user: str) -> NewAccessKey:
     Raises:
         UserNotFound: The user does not exist.
         InvalidRequest: The user already has five keys, or the cluster has no `security.secret_file`.
-        UnsupportedVersion: The cluster is below feature level 3.
     """
     return await rights.create_access_key(self._calls, user)
 

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, Literal
 
 from logcluster.client.retry import AfterUnknownOutcome
-from logcluster.model.errors import InvalidRequest, NotFound, RequestTimedOut, UnsupportedVersion
+from logcluster.model.errors import InvalidRequest, NotFound, RequestTimedOut
 from logcluster.model.ids import Endpoint
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
@@ -34,7 +34,6 @@ async def change_voter(
 
     Raises:
         InvalidRequest: no node has such an id or address, or the quorum refuses.
-        UnsupportedVersion: the active controller, or the broker that was asked, is too old.
         RequestTimedOut: it is not done in time, and goes on.
     """
     request = _request(change, node_id, address)
@@ -44,11 +43,6 @@ async def change_voter(
         try:
             if (await ask(request)).done:
                 return True
-        except UnsupportedVersion as error:
-            raise UnsupportedVersion(
-                "the active controller runs a version that cannot change voters",
-                hint="upgrade every node, then try again",
-            ) from error
         except AfterUnknownOutcome as repeated:
             if change == "remove" and isinstance(repeated.error, NotFound):
                 return True

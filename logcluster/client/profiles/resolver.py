@@ -18,7 +18,7 @@ from logcluster.client.profiles.settings import (
     checked_registry_url,
 )
 from logcluster.client.profiles.store import is_present, profiles_path, read_profiles, with_absolute_paths
-from logcluster.model.error_reasons import lacks_credentials
+from logcluster.model.error_reasons import NO_CREDENTIALS
 from logcluster.model.errors import (
     AuthenticationFailed,
     BrokerNotAvailable,
@@ -135,7 +135,7 @@ def name_profile(error: LogClusterError, profile: str | None) -> None:
 
     Without a profile, explain why a login that the user has configured may not have been sent.
     """
-    if profile is None and lacks_credentials(error) and _IGNORED_LOGIN not in error.hint:
+    if profile is None and error.facts.get("reason") == NO_CREDENTIALS and _IGNORED_LOGIN not in error.hint:
         error.hint += f"; {_IGNORED_LOGIN}"
     kinds = BrokerNotAvailable | AuthenticationFailed | ClusterAuthorizationFailed
     if profile is not None and isinstance(error, kinds) and "profile" not in error.facts:

@@ -75,7 +75,7 @@ class CheckBack:
         """Begin to answer.
 
         Raises:
-            LogClusterError: the cluster will never ask, for example because its nodes are too old.
+            LogClusterError: the cluster will never ask, for example because the caller lacks a permission.
         """
         self._context.origin.check()
         if self._scope.is_closed or self._scope.task_count:

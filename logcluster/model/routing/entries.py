@@ -281,7 +281,7 @@ class QueueCounts:
     consumer_count: int = 0
     """The consumers."""
     totals: QueueTotals | None = field(default=None, compare=False, repr=False)
-    """`None` for an exclusive queue, on a standby, and with brokers older than version 0.14."""
+    """`None` for an exclusive queue, and on a standby."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -89,7 +89,12 @@ class GroupCluster(FakeCluster):
         for name, group in self.groups.items():
             if self.coordinators[name] == broker_id and (not request.states or group.state in request.states):
                 response.groups.add(
-                    group=name, state=group.state, member_count=len(group.members), group_epoch=group.epoch
+                    group=name,
+                    state=group.state,
+                    member_count=len(group.members),
+                    group_epoch=group.epoch,
+                    kind="consumer",
+                    protocol_type="consumer",
                 )
         return response
 
@@ -105,6 +110,8 @@ class GroupCluster(FakeCluster):
         def fill(result: Any, group: ModelGroup) -> None:
             result.MergeFrom(
                 groups_pb2.GroupDescription(
+                    kind="consumer",
+                    protocol_type="consumer",
                     state=group.state,
                     group_epoch=group.epoch,
                     assignment_epoch=group.epoch,

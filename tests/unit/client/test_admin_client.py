@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+import grpc
 import pytest
-from support.client.fake_cluster import FakeCluster, ModelPartition, lost
+from support.client.fake_cluster import FakeCluster, ModelPartition, lost, rpc_error
 
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
@@ -139,19 +140,18 @@ async def test_settings_of_groups_are_changed_and_taken_back() -> None:
         }
 
 
-async def test_a_cluster_too_old_for_settings_of_groups_is_named_as_such() -> None:
+async def test_a_call_that_no_broker_knows_ends_in_one_error() -> None:
     cluster = FakeCluster()
 
     async def refuse(broker_id: int, method: str, request: object) -> None:
-        if method.endswith("GroupConfig"):
-            raise errors.UnsupportedVersion("no method here")
+        if method == "DescribeGroupConfig":
+            raise rpc_error(grpc.StatusCode.UNIMPLEMENTED, "no such method")
 
     cluster.before = refuse
     async with cluster.client() as client:
-        for call in (client.admin.alter_group_config("jobs"), client.admin.describe_group_config("jobs")):
-            with pytest.raises(errors.UnsupportedVersion, match="does not support group settings") as caught:
-                await call
-            assert "upgrade every node" in caught.value.hint
+        with pytest.raises(errors.UnsupportedVersion, match="server does not support this call") as caught:
+            await client.admin.describe_group_config("jobs")
+    assert "older version" in caught.value.hint
 
 
 async def test_offsets_are_looked_up_and_records_deleted() -> None:

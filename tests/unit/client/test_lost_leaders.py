@@ -68,20 +68,3 @@ async def test_a_partition_without_a_leader_is_asked_about_once_and_not_again_an
         cluster._enough.set()
         await sending
     assert cluster.asked == [[(0, 1)]]
-
-
-async def test_a_broker_too_old_to_speak_of_lost_leaders_is_asked_about_everything() -> None:
-    class OldCluster(FakeCluster):
-        def _GetMetadata(self, broker_id: int, request: Any) -> Any:
-            response = super()._GetMetadata(broker_id, request)
-            response.ClearField("leaders")
-            return response
-
-    cluster = OldCluster()
-    cluster.add_topic("t", 3)
-    async with cluster.client() as client, client.producer() as producer:
-        await producer.send("t", b"0", partition=0)
-        cluster.kill(0)
-        cluster.elect("t", 0, 1)
-        async with asyncio.timeout(60):
-            assert (await producer.send("t", b"1", partition=0)).offset == 1

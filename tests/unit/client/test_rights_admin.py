@@ -9,7 +9,6 @@ from support.client.fake_cluster import FakeCluster, lost
 
 from logcluster.client.admin.rights import open_for_everybody
 from logcluster.model import errors
-from logcluster.model.errors import UnsupportedVersion
 from logcluster.model.rights import Acl, QuotaKey, ResourceType
 from logcluster.wire.gen.logcluster.v1 import rights_pb2 as pb
 
@@ -109,16 +108,11 @@ async def test_one_role_is_a_list_of_one() -> None:
     assert cluster.asked[0].roles == ["billing"]
 
 
-@pytest.mark.parametrize("is_old", [False, True])
-async def test_keeping_a_cluster_open_includes_mqtt_unless_the_cluster_is_too_old(is_old: bool) -> None:
+async def test_keeping_a_cluster_open_covers_every_resource_type() -> None:
     created: list[Acl] = []
 
     async def create(acls: list[Acl]) -> None:
-        if is_old and any(acl.resource_type is ResourceType.MQTT_TOPIC for acl in acls):
-            raise UnsupportedVersion("too old")
         created.extend(acls)
 
     assert await open_for_everybody(create, []) == created
-    assert set(ResourceType) - {acl.resource_type for acl in created} == (
-        {ResourceType.MQTT_TOPIC} if is_old else set()
-    )
+    assert {acl.resource_type for acl in created} == set(ResourceType)

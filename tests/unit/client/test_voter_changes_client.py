@@ -6,7 +6,7 @@ import pytest
 
 from logcluster.client.admin.voter_changes import VoterChange, change_voter
 from logcluster.client.retry import AfterUnknownOutcome
-from logcluster.model.errors import InvalidRequest, NotFound, RequestTimedOut, UnsupportedVersion
+from logcluster.model.errors import InvalidRequest, NotFound, RequestTimedOut
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 
@@ -60,9 +60,7 @@ async def test_a_removal_that_the_fallen_controller_made_is_done() -> None:
         await Asked(AfterUnknownOutcome(gone)).change("replace")
 
 
-async def test_a_controller_of_the_first_release_is_told_from_other_refusals() -> None:
-    with pytest.raises(UnsupportedVersion, match="cannot change voters"):
-        await Asked(UnsupportedVersion("unimplemented")).change("add")
+async def test_an_invalid_address_is_refused_with_a_hint() -> None:
     with pytest.raises(InvalidRequest, match="not HOST:PORT") as caught:
         await Asked(True).change("add", address="nowhere")
     assert caught.value.hint

@@ -66,11 +66,6 @@ def test_each_reason_is_named_once(facts, paused, labels):
     assert status(facts, findings)[0] == (labels[0] if labels else "Working" if facts.depth else "Caught up")
 
 
-def test_an_sqs_queue_whose_leader_is_too_old_to_report_receivers_is_not_called_working():
-    facts = QueueFacts(group="sqs.q", partitions=(partition(topic="sqs.q"),), sessions=())
-    assert status(facts, diagnose(facts, paused=False)) == ("Unknown", "")
-
-
 def test_a_queue_with_a_silent_partition_is_not_called_working():
     assert queue(partition(), failures=LOST).state == "unknown"
 

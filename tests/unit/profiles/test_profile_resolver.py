@@ -252,17 +252,8 @@ def test_dev_notices_a_profile_that_points_elsewhere(prod: Path, monkeypatch: py
 
 
 @pytest.mark.parametrize("profile", [None, "prod"])
-@pytest.mark.parametrize(
-    ("message", "facts"),
-    [
-        ("any words", {"reason": "no_credentials"}),
-        ("this cluster requires authentication, but the client sent no credentials", {}),  # release 0.13
-    ],
-)
-def test_missing_credentials_are_explained_once_if_no_profile_applies(
-    profile: str | None, message: str, facts: dict[str, str]
-) -> None:
-    error = logcluster.ClusterAuthorizationFailed(message, **facts)
+def test_missing_credentials_are_explained_once_if_no_profile_applies(profile: str | None) -> None:
+    error = logcluster.ClusterAuthorizationFailed("any words", reason="no_credentials")
     for _ in range(2):  # by the client, and by the command
         name_profile(error, profile)
     assert error.hint.count("the current profile's login is ignored") == (profile is None)

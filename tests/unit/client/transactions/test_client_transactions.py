@@ -682,7 +682,7 @@ async def test_a_cluster_without_transactions_says_so_at_once(is_known: bool) ->
     async def refuse(broker_id: int, method: str, request: Any) -> None:
         if method == "FindTransactionCoordinators":
             if is_known:
-                raise errors.UnsupportedVersion("transactions need feature level 2, the cluster has 1")
+                raise errors.UnsupportedVersion("this broker does not support transactions")
             raise rpc_error(grpc.StatusCode.UNIMPLEMENTED, "no method FindTransactionCoordinators here")
 
     cluster.before = refuse
