@@ -49,8 +49,7 @@ shrink() {
   kube annotate statefulset "$name" --overwrite "logcluster.io/approved-shrink=$generation:$count" >&2
   # Not `kubectl scale`: the admission policy cannot see the annotation in a request for the scale subresource.
   if ! kube patch statefulset "$name" --type merge -p "{\"spec\": {\"replicas\": $count}}" >&2; then
-    say "the brokers are decommissioned, but their pods remain. Run this script again. If the policy"
-    say "logcluster-refuse-shrinking is from 0.2.0, first run: kubectl apply -k deploy/k8s/refuse-shrinking"
+    say "the brokers are decommissioned, but their pods remain. Run this script again."
     exit 1
   fi
   ordinal=$count

@@ -43,7 +43,7 @@ def manifest_files() -> dict[str, str]:
         is_template = "${" in text or "\n#for " in text or path.startswith(templates.NODE_PORTS)
         files[f"{templates.DIRECTORY}{path}{templates.SUFFIX}" if is_template else path] = text
     files |= fill_templates(files, STATIC)
-    # This copy covers all namespaces, and replaces the policy of earlier versions, which has the same name.
+    # This copy covers all namespaces. Its name is fixed, so that applying it replaces the installed policy.
     policy = files["refuse-shrinking/policy.yaml"].replace(
         ": logcluster.logcluster\n", ": logcluster-refuse-shrinking\n"
     )

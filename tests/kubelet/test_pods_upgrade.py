@@ -1,15 +1,15 @@
-"""Helm takes over a deployment of release 0.2.0 that has TLS and a user, and upgrades it under load."""
+"""Helm takes over a deployment of release 0.14.0 that has TLS and a user, and upgrades it under load."""
 
 from __future__ import annotations
 
 import json
-import sys
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 import yaml
 from manual_runner import Terminal, blocks, commands
+from support.cluster.pod_support import generated_by_release
 from support.kubelet.deployment import SMALL_RESOURCES, Deployment, deployment
 from support.kubelet.one_node import ROOT, OneNode, until
 from support.kubelet.traffic import PARTITIONS, TOPIC, Access, Traffic
@@ -19,7 +19,6 @@ from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(1_800)]
 
-RELEASE = "0bff31b1"
 ONE_NODE_PATCH = [
     {"op": "remove", "path": "/spec/template/spec/affinity"},
     {"op": "replace", "path": "/spec/template/spec/containers/0/resources", "value": SMALL_RESOURCES},
@@ -27,19 +26,10 @@ ONE_NODE_PATCH = [
 
 
 def generate_overlay(cluster: Deployment) -> Path:
-    """Use the release's own `generate k8s` and TLS component, without the objects of cert-manager."""
-    source, overlay, run = cluster.directory / "release", cluster.directory / "production", cluster.node.run
-    source.mkdir()
-    run("git", "-C", ROOT, "archive", "--output", source / "all.tar", RELEASE, "logcluster", "deploy")
-    run("tar", "-C", source, "-xf", source / "all.tar")
-    run(
-        *("env", "--chdir", source, f"PYTHONPATH={source}", sys.executable, "-m", "logcluster", "generate", "k8s"),
-        *(overlay, "--namespace", cluster.namespace, "--image", "logcluster:0.2.0"),
-    )
-    component = (source / "deploy/k8s/components/tls").rename(overlay / "tls") / "kustomization.yaml"
-    component.write_text(yaml.safe_dump(yaml.safe_load(component.read_text()) | {"resources": []}))
+    """Use the release's own `generate k8s`."""
+    options = ("--namespace", cluster.namespace, "--tls-secret", "logcluster-tls")
+    overlay = generated_by_release(cluster.directory / "production", *options)
     top = yaml.safe_load((overlay / "kustomization.yaml").read_text())
-    top.setdefault("components", []).append("tls")
     top.setdefault("patches", []).append({"target": {"kind": "StatefulSet"}, "patch": json.dumps(ONE_NODE_PATCH)})
     (overlay / "kustomization.yaml").write_text(yaml.safe_dump(top))
     return overlay
@@ -47,7 +37,7 @@ def generate_overlay(cluster: Deployment) -> Path:
 
 def deploy_release(cluster: Deployment) -> None:
     cluster.create_namespace()
-    cluster.issue_certificate(*cluster.headless_names())
+    cluster.issue_certificate(*cluster.headless_names(), *cluster.stable_names())
     cluster.kubectl("apply", "-k", generate_overlay(cluster))
     cluster.kubectl("rollout", "status", "statefulset", "logcluster", "--timeout", "10m")
     cluster.logcluster("topic", "create", TOPIC, "-p", str(PARTITIONS), "-r", "3")
@@ -71,9 +61,6 @@ def test_a_deployment_of_the_last_release_is_adopted_and_upgraded_under_load(nod
         deploy_release(cluster)
         secret = cluster.secret("logcluster-secret", "value")
         with Traffic(Access.inside(cluster)).flowing() as traffic:
-            cluster.issue_certificate(*cluster.headless_names(), *cluster.stable_names())
-            # Any change of a pod makes the kubelet refresh its volumes now, instead of within a minute or two.
-            cluster.kubectl("annotate", "pods", "--all", "certificate=reissued")
             adopt(cluster)
             images = [pod["spec"]["containers"][0]["image"] for pod in cluster.pods().values()]
             assert images == [f"logcluster:{logcluster.__version__}"] * 3

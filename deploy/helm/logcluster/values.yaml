@@ -9,7 +9,7 @@ clusterDomain: cluster.local
 
 image:
   repository: logcluster
-  # Default: the chart's version. The chart needs 0.13.0 or newer.
+  # Default: the chart's version. Use the chart of the image's version.
   tag: ""
   # Takes precedence over the tag.
   digest: ""
@@ -128,8 +128,7 @@ external:
   # "LoadBalancer", "NodePort" or "none". There is one Service per pod, and the bootstrap Service NAME-external.
   type: none
   # Creates only NAME-external. That is enough for the Go, TypeScript and Java libraries, AMQP, MQTT and SQS, but not
-  # for Python and Kafka clients. Brokers then advertise nothing, and domain or host names only that Service. It needs
-  # an image of 0.14.0 or newer.
+  # for Python and Kafka clients. Brokers then advertise nothing, and domain or host names only that Service.
   singleService: false
   # If set, brokers advertise POD.DOMAIN, and the Services are annotated for external-dns. Otherwise, they advertise
   # the address of their load balancer or machine.
@@ -145,8 +144,7 @@ external:
   # Serves outside clients that have not authenticated. Until the cluster has users, they have full access.
   allowAnonymous: false
 
-# The object store for topics with remote.storage.enable=true; see docs/reference/tiering.md. It needs an image of
-# 0.13.0 or newer.
+# The object store for topics with remote.storage.enable=true; see docs/reference/tiering.md.
 tiering:
   # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It must not change while the store holds records.
   url: ""
@@ -173,8 +171,8 @@ apply:
   # Deletes objects that are not listed, for each kind that is present above. This deletes topics with their records.
   prune: false
 
-# The web console, as the Deployment and Service NAME-console. It needs an image of 0.13.0 or newer. Visitors log in as
-# users of the cluster. It has one replica, because it keeps logins and charts in memory.
+# The web console, as the Deployment and Service NAME-console. Visitors log in as users of the cluster.
+# It has one replica, because it keeps logins and charts in memory.
 console:
   enabled: false
   # Refuses every change, whatever rights the user has.
@@ -208,8 +206,8 @@ console:
   nodeSelector: {}
   tolerations: []
 
-# The schema registry, as the Deployment and Service NAME-registry. It needs an image of 0.13.0 or newer. It keeps its
-# state in the topic _schemas, and serves HTTPS if tls.enabled is true.
+# The schema registry, as the Deployment and Service NAME-registry. It keeps its state in the topic _schemas,
+# and serves HTTPS if tls.enabled is true.
 schemaRegistry:
   enabled: false
   replicas: 2
@@ -228,8 +226,8 @@ schemaRegistry:
   nodeSelector: {}
   tolerations: []
 
-# Makes this cluster a standby of another: the Deployment NAME-standby runs `logcluster standby follow`. It needs an image
-# of 0.13.0 or newer. Disable it after a promotion.
+# Makes this cluster a standby of another: the Deployment NAME-standby runs `logcluster standby follow`.
+# Disable it after a promotion.
 standby:
   enabled: false
   # The cluster to follow: HOST:PORT, or kafka://HOST:PORT for Apache Kafka.

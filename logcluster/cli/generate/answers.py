@@ -27,11 +27,6 @@ PROCESSORS: Final = re.compile(r"[1-9][0-9]*m?|0\.[0-9]+")
 IMAGE: Final = re.compile(
     r"(?P<name>[a-z0-9][a-z0-9._/:-]*?)(?::(?P<tag>[\w][\w.-]*)|@(?P<digest>sha256:[0-9a-f]{64}))"
 )
-OFF_IN_OLD_OVERLAYS: Final = ("stable_addresses", "zones", "shrink_policy", "rebalance")
-"""These need new certificate names or cluster-wide rights, or move data, so an existing cluster must opt in."""
-LEAVE_SINGLE_ADDRESS: Final = (
-    "run the command with only --external none, apply the overlay, wait until all pods have restarted, and try again"
-)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,8 +54,6 @@ class Answers:
     external: str = "none"
     external_domain: str = ""
     external_anonymous: bool = False
-    single_address: bool = False
-    """Whether brokers advertise their external name to each other too, as in overlays from version 0.2.0."""
     stable_addresses: bool = True
     zones: bool = True
     shrink_policy: bool = True
@@ -78,7 +71,7 @@ class Answers:
         if given.get("external_domain") == "" and self.external_domain and self.external == "loadbalancer":
             implied["external"] = "none"
         if (implied | dict(given)).get("external") == "none":
-            implied |= {"external_domain": "", "external_anonymous": False, "single_address": False}
+            implied |= {"external_domain": "", "external_anonymous": False}
         return replace(self, **(implied | dict(given)))
 
     def completed(self) -> Answers:
@@ -123,20 +116,10 @@ class Answers:
 
     def _check_external(self) -> None:
         is_external, has_node_ports = self.external != "none", self.external == "nodeport"
-        needs_two_addresses = (
-            has_node_ports
-            or self.external_anonymous
-            or self.stable_addresses
-            or self.brokers_per_pod > 1
-            or not self.external_domain
-        )
         problems = [
             (not is_external and (self.external_domain or self.external_anonymous),
              "--external-domain and --external-anonymous have no effect without external access",
              "add --external loadbalancer or --external nodeport"),
-            (self.single_address and needs_two_addresses,
-             "the brokers of this overlay replicate through their load balancers, which rules out this change",
-             LEAVE_SINGLE_ADDRESS),
             (is_external and self.tls and not (self.tls_secret or self.external_domain),
              "the certificate would not cover the external addresses",
              "add --external-domain DOMAIN, or provide your own certificate with --tls-secret NAME"),
@@ -220,21 +203,38 @@ class Answers:
 
     @classmethod
     def from_json(cls, text: str) -> Answers:
-        """Read `answers.json`, as this version or an earlier one wrote it.
+        """Read `answers.json`, as release 0.13.0 or a later one wrote it.
 
         Raises:
-            InvalidRequest: The text is invalid.
+            InvalidRequest: The text is invalid, or the overlay has the layout of release 0.2.0.
         """
         defaults = asdict(cls(image=""))
         try:
-            found = {name: value for name, value in json.loads(text).items() if name in defaults}
+            stored = json.loads(text)
+            found = {name: value for name, value in stored.items() if name in defaults}
             for name, value in found.items():
                 if type(value) is not type(defaults[name]):
                     raise TypeError(f"{name} must be of type {type(defaults[name]).__name__}")
-            if "external" not in found and found.get("external_domain"):
-                found |= {"external": "loadbalancer", "single_address": True}
-            return cls(**(dict.fromkeys(OFF_IN_OLD_OVERLAYS, False) | found))
+            answers = cls(**found)
         except (ValueError, TypeError, AttributeError) as error:
             raise InvalidRequest(
                 f"answers.json cannot be read: {error}", hint="correct it, or restore it from version control"
             ) from error
+        _refuse_old_layout(stored)
+        return answers
+
+
+def _refuse_old_layout(stored: Mapping[str, Any]) -> None:
+    """Refuse an overlay of release 0.2.0, because regenerating it would change the addresses of a running cluster."""
+    if "external" not in stored:
+        raise InvalidRequest(
+            "this overlay was written by release 0.2.0, and was not changed",
+            hint="convert it by running this command with release 0.14.0, and follow its notes; then try again",
+        )
+    if stored.get("single_address"):
+        raise InvalidRequest(
+            "the brokers of this overlay replicate through their load balancers, as in release 0.2.0, which is no "
+            "longer supported; the overlay was not changed",
+            hint="with release 0.14.0, run this command with only --external none, apply the overlay, and wait until "
+            "all pods have restarted; then try again with --external-domain DOMAIN",
+        )

@@ -151,7 +151,6 @@ def _write_overlay(
     files = overlay.overlay_files(
         answers,
         read_manifests(manifests_directory()),
-        before=before,
         secret=new_secret() if before is None else "",  # a running cluster gets its secret in two steps
         has_secret=(directory / overlay.SECRET_FILE).exists(),
     )
@@ -173,7 +172,7 @@ def _write_overlay(
 
 
 def _own_directories(directory: Path) -> tuple[str, ...]:
-    """Return the components that the user wrote, or copied from a version that did not generate them."""
+    """Return the components that the user wrote or copied."""
     from logcluster.cli.generate.templates import GENERATED
 
     return tuple(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from logcluster import __version__
-from logcluster.cli.generate.answers import LEAVE_SINGLE_ADDRESS, Answers
+from logcluster.cli.generate.answers import Answers
 
 
 def notices(answers: Answers, before: Answers | None, directory: str) -> list[str]:
@@ -23,19 +23,14 @@ def notices(answers: Answers, before: Answers | None, directory: str) -> list[st
             f"image {answers.image} is older than this version, {__version__}, and may not support the settings and "
             "scripts of this overlay; choose a newer one with --image"
         )
-    if answers.single_address:
-        found.append(
-            "brokers still replicate through their load balancers. To separate the internal and external addresses, "
-            f"{LEAVE_SINGLE_ADDRESS} with --external-domain {answers.external_domain} --stable-addresses"
-        )
-    elif not answers.stable_addresses:
+    if not answers.stable_addresses:
         found.append(
             "the pods keep their names in the headless Service, so writes can stall after a restart. To prevent that, "
             f"use --stable-addresses. {_certificate_names(answers)}"
         )
     if answers.external_anonymous:
         found.append("outside clients need no credentials, and have full access until the cluster has users")
-    elif answers.external != "none" and not answers.single_address:
+    elif answers.external != "none":
         found.append(
             "outside clients need users. After you apply the overlay, create the first one with "
             f"`kubectl -n {answers.namespace} exec -it logcluster-0 -- logcluster user create admin`"
@@ -72,11 +67,6 @@ def _for_changes(answers: Answers, before: Answers, directory: str) -> list[str]
         found.append(
             "applying the overlay does not delete Services. When all pods have restarted, run "
             f"`{kubectl} delete service --ignore-not-found logcluster-external {services}`"
-            + (
-                ", generate the overlay again to close the network policy, and apply it"
-                if before.single_address
-                else ""
-            )
         )
     if before.shrink_policy and not answers.shrink_policy:
         found.append(f"if the policy was applied, remove it with `kubectl delete -k {directory}/refuse-shrinking`")

@@ -10,7 +10,6 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from logcluster.cli.generate.answers import IMAGE, Answers
-from logcluster.cli.generate.single_address import LABELS, single_address_files
 from logcluster.cli.generate.templates import Parameters, fill_templates
 from logcluster.cli.generate.yaml_text import yaml_text
 from logcluster.model.errors import InvalidRequest
@@ -21,14 +20,9 @@ SECRET_DIRECTORY: Final = "/run/secrets/logcluster"
 """Where the base mounts the Secret."""
 SCRIPTS: Final = ("scale.sh", "smoke.sh")
 COPIED: Final = ("base/", "components/", "refuse-shrinking/", *SCRIPTS)
-OPTIONAL_FILES: Final = (
-    "brokers/single.yaml",
-    "brokers/external.yaml",
-    "brokers/advertised-host.yaml",
-    "brokers/network-policy.yaml",
-    "controllers/pod-disruption-budget.yaml",
-)
+OPTIONAL_FILES: Final = ("brokers/single.yaml", "controllers/pod-disruption-budget.yaml")
 """Files that only some options produce. They are deleted when they are no longer needed."""
+LABELS: Final = {"app.kubernetes.io/name": "logcluster"}
 KUSTOMIZATION: Final = {"apiVersion": "kustomize.config.k8s.io/v1beta1", "kind": "Kustomization"}
 
 
@@ -36,7 +30,6 @@ def overlay_files(
     answers: Answers,
     manifests: Mapping[str, str],
     *,
-    before: Answers | None = None,
     secret: str = "",
     has_secret: bool = False,
 ) -> dict[str, str]:
@@ -45,7 +38,6 @@ def overlay_files(
     Args:
         answers: The options.
         manifests: The texts below `deploy/k8s`, by path.
-        before: The options of the last run, if there was one.
         secret: A new secret with which the nodes authenticate to each other, if any.
         has_secret: Whether the overlay already has a file with a secret.
     """
@@ -89,7 +81,7 @@ def overlay_files(
             "metadata": {"name": answers.namespace, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}},
         }
     )
-    files |= _broker_files(answers, before)
+    files |= _broker_files(answers)
     if answers.controllers:
         files |= _controller_files(answers, manifests)
     files["answers.json"] = answers.to_json()
@@ -109,8 +101,8 @@ def check_components(answers: Answers, *, listed: Collection[str], own: Collecti
     """
     needed = {component.split("/")[0] for component in _broker_components(answers)}
     conflicts = needed & {*listed, *own}
-    if answers.stable_addresses or (answers.external != "none" and not answers.single_address):
-        # Copies from earlier versions know neither the Services of the pods nor the external listeners.
+    if answers.stable_addresses or answers.external != "none":
+        # The user's own copies are not regenerated, so they may lack the pods' Services and the external listeners.
         conflicts |= {"second-broker", "external-access"} & {*listed} & {*own}
     if answers.external == "nodeport":
         conflicts |= {"second-broker", "external-access"} & {*listed}
@@ -135,14 +127,14 @@ def _broker_components(answers: Answers) -> list[str]:
         "stable-addresses/controllers": answers.stable_addresses and answers.controllers > 0,
         "zones": answers.zones,
         "tls/nodes" if answers.tls_secret else "tls": answers.tls,
-        "external-access": answers.external == "loadbalancer" and not answers.single_address,
+        "external-access": answers.external == "loadbalancer",
         "node-ports": answers.external == "nodeport",
         "second-broker": answers.brokers_per_pod > 1,
     }
     return [name for name in is_used if is_used[name]]
 
 
-def _broker_files(answers: Answers, before: Answers | None) -> dict[str, str]:
+def _broker_files(answers: Answers) -> dict[str, str]:
     patches: list[object] = [{"path": "nodes.yaml"}]
     files = {"brokers/nodes.yaml": yaml_text(_node_patch(answers))}
     resources = ["../base", *(["../refuse-shrinking"] if answers.shrink_policy else [])]
@@ -157,18 +149,6 @@ def _broker_files(answers: Answers, before: Answers | None) -> dict[str, str]:
             },
             comment="With one pod, a disruption budget would prevent its machine from being drained.",
         )
-    open_policy = {"path": "network-policy.yaml", "target": {"kind": "NetworkPolicy", "name": "logcluster"}}
-    if answers.single_address:
-        resources.append("external.yaml")
-        patches += [
-            {"path": "advertised-host.yaml", "target": {"kind": "StatefulSet", "name": "logcluster"}},
-            open_policy,
-        ]
-        files |= single_address_files(answers)
-    elif before is not None and before.single_address:
-        # Until the last old pod has restarted, the others reach it through its load balancer.
-        patches.append(open_policy)
-        files["brokers/network-policy.yaml"] = single_address_files(before)["brokers/network-policy.yaml"]
     files["brokers/kustomization.yaml"] = yaml_text(
         {
             **KUSTOMIZATION,

@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.cluster.pod_support import K8S, OVERLAYS, generated, generated_by_0_2_0
+from support.cluster.pod_support import K8S, OVERLAYS, generated, generated_by_release
+from support.helm_chart import CHART
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -106,6 +107,12 @@ class ApiServer:
         )
         assert not check or done.returncode == 0, f"kubectl {' '.join(arguments)}\n{done.stdout}{done.stderr}"
         return done
+
+    def helm(self, *arguments: str | Path) -> None:
+        """Run Helm without the chart's hooks, which need running pods."""
+        command = ["helm", "--kubeconfig", self._directory / "kubeconfig", *arguments, "--no-hooks"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+        assert done.returncode == 0, done.stdout + done.stderr
 
     def script(self, path: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run a script with a kubectl that skips the commands that need running pods."""
@@ -258,8 +265,10 @@ def test_the_scale_script_keeps_the_services_of_pods_in_step(server: ApiServer, 
     assert (replicas(server, external), services()) == (3, three)
 
 
-def test_an_overlay_of_0_2_0_is_upgraded_and_its_storage_changed(server: ApiServer, tmp_path: Path) -> None:
-    directory = generated_by_0_2_0(tmp_path / "overlay", "--namespace", "old", "--controllers", "3")
+def test_an_overlay_of_the_last_release_is_upgraded_and_its_storage_changed(server: ApiServer, tmp_path: Path) -> None:
+    directory = generated_by_release(
+        tmp_path / "overlay", "--namespace", "old", "--controllers", "3", "--no-stable-addresses", "--no-zones"
+    )
     server.kubectl("apply", "-k", str(directory))
     server.kubectl("apply", "-k", str(generated(directory)))
     server.kubectl("apply", "-k", str(generated(directory, "--stable-addresses", "--zones")))
@@ -268,6 +277,22 @@ def test_an_overlay_of_0_2_0_is_upgraded_and_its_storage_changed(server: ApiServ
     # --cascade=orphan would wait for the garbage collector, which does not run here.
     server.kubectl("-n", "old", "delete", "statefulset", "logcluster")
     server.kubectl("apply", "-k", str(directory))
+
+
+@pytest.mark.skipif(shutil.which("helm") is None, reason="helm is not installed")
+def test_the_chart_upgrades_a_release_whose_nodes_were_stopped(server: ApiServer) -> None:
+    release = ("logcluster", CHART, "--namespace", "stopped", "--set", "controllers.dedicated=true")
+    server.helm("install", *release, "--create-namespace", "--set", "image.tag=0.13.0")
+    (claim,) = described(server, "statefulset", "logcluster", "stopped")["spec"]["volumeClaimTemplates"]
+    for ordinal in range(3):
+        claim["metadata"]["name"] = f"data-logcluster-{ordinal}"
+        server.kubectl("-n", "stopped", "create", "-f", "-", data=json.dumps(claim))
+    # --cascade=foreground would wait for the garbage collector, which does not run here.
+    server.kubectl("-n", "stopped", "delete", "statefulset", "logcluster", "logcluster-controller")
+    server.helm("upgrade", *release, "--set", "image.tag=9.0.0")
+    for name in ("logcluster", "logcluster-controller"):
+        spec = described(server, "statefulset", name, "stopped")["spec"]
+        assert (spec["replicas"], spec["template"]["spec"]["containers"][0]["image"]) == (3, "logcluster:9.0.0")
 
 
 def test_the_chaos_suite_has_the_rights_it_needs_and_no_more(server: ApiServer) -> None:

@@ -63,17 +63,17 @@ def generated(directory: Path, *options: str) -> Path:
     return directory
 
 
-def generated_by_0_2_0(directory: Path, *options: str) -> Path:
-    """Run `generate k8s` of release 0.2.0, whose source is unpacked next to the directory as `release`."""
+def generated_by_release(directory: Path, *options: str) -> Path:
+    """Run `generate k8s` of release 0.14.0, whose source is unpacked next to the directory as `release`."""
     source = directory.with_name("release")
     if not source.exists():
-        command = ["git", "-C", str(ROOT), "archive", "0bff31b1", "logcluster", "deploy/k8s"]
+        command = ["git", "-C", str(ROOT), "archive", "7bdc1098", "logcluster", "deploy/k8s"]
         archive = subprocess.run(command, capture_output=True, check=False)
         if archive.returncode:
-            pytest.skip("the repository lacks the commit of release 0.2.0")
+            pytest.skip("the repository lacks the commit of release 0.14.0")
         source.mkdir()
         subprocess.run(["tar", "-x", "-C", str(source)], input=archive.stdout, check=True)
-    command = [sys.executable, "-m", "logcluster", "generate", "k8s", str(directory), "--image", "logcluster:0.2.0"]
+    command = [sys.executable, "-m", "logcluster", "generate", "k8s", str(directory), "--image", "logcluster:0.14.0"]
     environment = os.environ | {"PYTHONPATH": str(source)}
     subprocess.run([*command, *options], cwd=source, env=environment, capture_output=True, check=True)
     return directory

@@ -67,8 +67,7 @@ def test_it_is_off_by_default_and_turning_it_on_changes_nothing_else():
     assert "type" not in of_kind(after, "Service")[NAME]["spec"]
 
 
-def test_the_values_of_a_release_without_a_console_still_render():
-    """This is what `helm upgrade --reuse-values` passes."""
+def test_an_empty_console_section_means_no_console():
     assert render({"console": None}) == render()
 
 
@@ -185,7 +184,6 @@ def test_the_notes_say_how_to_reach_it_and_warn_of_plain_http(tmp_path):
 @pytest.mark.parametrize(
     ("values", "complaint"),
     [
-        (console() | {"image": {"tag": "0.6.0-compiled"}}, "has no console"),
         (console(publicUrl=URL), "would expose a cluster without users"),
         (console(ingress={"enabled": True}), "would expose a cluster without users"),
         (USERS | console(ingress={"enabled": True}), "requires a DNS name"),

@@ -90,7 +90,6 @@ def test_anonymous_callers_are_allowed_only_without_users():
 @pytest.mark.parametrize(
     ("values", "complaint"),
     [
-        (registry() | {"image": {"tag": "0.7.0"}}, "has no schema registry"),
         (USERS | registry(), "needs an account"),
         (registry(passwordSecret="account"), "requires a first user"),
         (USERS | registry(passwordSecret="a") | {"apply": {"users": {"registry": {}}}}, "Rename that user"),

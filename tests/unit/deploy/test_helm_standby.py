@@ -8,12 +8,11 @@ from support.helm_chart import complaint_about, of_kind, render
 from logcluster.cli.standby.commands import app
 
 STANDBY = {"enabled": True, "source": "east.example.com:7170"}
-IMAGE = {"image": {"tag": "0.12.0"}}
 USERS = {"admin": {"passwordSecret": "admin"}}
 
 
 def follower_of(standby, **values):
-    objects = render({**IMAGE, **values, "standby": STANDBY | standby})
+    objects = render({**values, "standby": STANDBY | standby})
     deployment = of_kind(objects, "Deployment")["logcluster-standby"]
     (container,) = deployment["spec"]["template"]["spec"]["containers"]
     group, name, *arguments = container["args"]
@@ -53,7 +52,6 @@ def test_reused_values_without_a_standby_section_render():
     [
         ({"source": ""}, {}, "Set standby.source"),
         ({"source": "user:secret@east:7070"}, {}, "source"),
-        ({}, {"image": {"tag": "0.11.0"}}, "0.13.0 or newer"),
         ({}, USERS, "Set standby.passwordSecret"),
         ({"passwordSecret": "follower"}, {}, "requires a first user"),
         ({}, {"apply": {"prune": True}}, "apply.prune would delete"),
@@ -61,4 +59,4 @@ def test_reused_values_without_a_standby_section_render():
     ],
 )
 def test_a_standby_that_cannot_work_is_refused(standby, values, complaint):
-    assert complaint in complaint_about({**IMAGE, **values, "standby": STANDBY | standby})
+    assert complaint in complaint_about({**values, "standby": STANDBY | standby})

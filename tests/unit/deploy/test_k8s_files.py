@@ -10,7 +10,6 @@ import yaml
 from support.cluster.pod_support import K8S, OVERLAYS, ROOT
 
 import logcluster
-from logcluster.cli.generate.single_address import ADVERTISED_POSITION, ADVERTISED_VARIABLE
 
 FILES = sorted(K8S.rglob("*.yaml"))
 OBJECTS = [path for path in FILES if path.name != "kustomization.yaml" and "patch" not in path.read_text()]
@@ -77,12 +76,3 @@ def test_the_overlays_take_the_image_of_this_version() -> None:
         found = yaml.safe_load((K8S / "overlays" / name / "kustomization.yaml").read_text())
         assert [image["newTag"] for image in found["images"]] == [version]
     assert f"image: logcluster:{version}" in (ROOT / "deploy" / "compose.yaml").read_text()
-
-
-def test_the_advertised_host_is_where_patches_expect_it() -> None:
-    (found,) = yaml.safe_load_all((K8S / "base" / "node" / "statefulset.yaml").read_text())
-    variables = found["spec"]["template"]["spec"]["containers"][0]["env"]
-    position = int(ADVERTISED_POSITION.rpartition("/")[2])
-    assert variables[position]["name"] == ADVERTISED_VARIABLE
-    defined = {variable["name"] for variable in variables[:position]}
-    assert set(re.findall(r"\$\((\w+)\)", variables[position]["value"])) <= defined

@@ -72,7 +72,7 @@ def test_every_object_is_valid_to_the_letter(name: str, version: str) -> None:
 def test_the_policy_against_shrinking_is_valid() -> None:
     for found in render(K8S / "refuse-shrinking"):
         kubernetes_validate.validate(found, "1.37", strict=True)
-        assert found["metadata"]["name"] == "logcluster-refuse-shrinking", "it replaces the policy of 0.2.0"
+        assert found["metadata"]["name"] == "logcluster-refuse-shrinking", "it must replace the installed policy"
         assert "namespace" not in found["metadata"] and "matchResources" not in found["spec"]
 
 

@@ -76,7 +76,7 @@ def test_a_failed_decommission_keeps_the_pods(tmp_path: Path) -> None:
 def test_a_refused_shrink_keeps_the_services(tmp_path: Path) -> None:
     code, output, calls = run(tmp_path, "scale.sh", "2", FAILS="patch statefulset")
     assert code == 1
-    assert "kubectl apply -k deploy/k8s/refuse-shrinking" in output
+    assert "Run this script again" in output
     assert not any(call.startswith("delete") for call in calls)
 
 

@@ -1,12 +1,13 @@
-"""`generate k8s` on overlays that release 0.2.0 wrote."""
+"""`generate k8s` on overlays that earlier releases wrote."""
 
 from __future__ import annotations
 
+import json
 import shutil
 from pathlib import Path
 
 import pytest
-from support.cluster.pod_support import Object, generated, generated_by_0_2_0, named, of_kind, pods_of, render
+from support.cluster.pod_support import Object, generated, generated_by_release, of_kind, pods_of, render
 from typer.testing import CliRunner, Result
 
 import logcluster
@@ -16,25 +17,28 @@ pytestmark = pytest.mark.medium
 
 HOST = "LOGCLUSTER_LISTENERS_ADVERTISED_HOST"
 VOTERS = "LOGCLUSTER_QUORUM_VOTERS"
-OPTIONS = {"plain": ("--controllers", "3", "--storage-class", "fast"), "external": ("--external-domain", "a.example")}
+OPTIONS = {
+    "default": (),
+    "plain": ("--controllers", "3", "--storage-class", "fast", "--no-stable-addresses", "--no-zones"),
+    "external": ("--external-domain", "a.example", "--tls", "--brokers-per-pod", "2"),
+}
+ANSWERS_OF_0_2_0 = {
+    "image": "logcluster:0.2.0", "namespace": "streams", "cluster_id": "streams", "brokers": 3, "controllers": 0,
+    "voters": 3, "storage": "20Gi", "storage_class": "", "cpu": "500m", "memory": "2Gi", "external_domain": "",
+}  # fmt: skip
 
 
 @pytest.fixture(scope="module")
 def originals(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("old")
     for name, options in OPTIONS.items():
-        generated_by_0_2_0(directory / name, "--namespace", "streams", *options)
+        generated_by_release(directory / name, "--namespace", "streams", *options)
     return directory
 
 
 @pytest.fixture
 def plain(originals: Path, tmp_path: Path) -> Path:
     return shutil.copytree(originals / "plain", tmp_path / "overlay")
-
-
-@pytest.fixture
-def external(originals: Path, tmp_path: Path) -> Path:
-    return shutil.copytree(originals / "external", tmp_path / "overlay")
 
 
 def write(directory: Path, *options: str) -> Result:
@@ -52,20 +56,27 @@ def immutable_fields(stateful_set: Object) -> list[object]:
     return [spec["selector"], spec["serviceName"], spec["podManagementPolicy"], claims]
 
 
-def test_an_old_overlay_keeps_its_names_and_needs_no_new_rights(plain: Path) -> None:
-    old = render(plain)
-    result = write(plain)
-    assert "--stable-addresses" in result.stderr
-    assert "image logcluster:0.2.0 is older" in result.stderr
-    new = render(plain)
+def contents(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("name", OPTIONS)
+def test_an_overlay_of_the_last_release_allows_a_rolling_upgrade(originals: Path, tmp_path: Path, name: str) -> None:
+    directory = shutil.copytree(originals / name, tmp_path / "overlay")
+    old = render(directory)
+    new = render(generated(directory, "--image", f"logcluster:{logcluster.__version__}"))
     assert addresses(new) == addresses(old)
-    assert {found["kind"] for found in new} - {found["kind"] for found in old} == {"Role", "RoleBinding"}
-    assert (len(of_kind(new, "Service")), of_kind(new, "Secret")) == (2, of_kind(old, "Secret"))
+    for kind in ("Service", "Secret", "Certificate"):
+        assert of_kind(new, kind) == of_kind(old, kind)
     for before, after in zip(of_kind(old, "StatefulSet"), of_kind(new, "StatefulSet"), strict=True):
         assert immutable_fields(after) == immutable_fields(before)
 
 
-def test_an_old_overlay_can_opt_in_to_stable_addresses(plain: Path) -> None:
+def test_an_older_image_is_pointed_out(plain: Path) -> None:
+    assert "image logcluster:0.13.0 is older" in write(plain, "--image", "logcluster:0.13.0").stderr
+
+
+def test_an_overlay_can_opt_in_to_stable_addresses(plain: Path) -> None:
     result = write(plain, "--stable-addresses", "--image", f"logcluster:{logcluster.__version__}")
     assert "*.streams.svc, logcluster-controller-100" in result.stderr
     assert "is older" not in result.stderr
@@ -74,60 +85,35 @@ def test_an_old_overlay_can_opt_in_to_stable_addresses(plain: Path) -> None:
     assert len(of_kind(objects, "Service")) == 2 + 3 + 3
 
 
-def test_old_external_access_stays_unchanged(external: Path) -> None:
-    old = render(external)
-    assert "--external none" in write(external).stderr
-    new = render(generated(external, "--external", "loadbalancer"))
-    assert addresses(new) == addresses(old)
-    for name in ("logcluster-0-external", "logcluster-2-external"):
-        assert named(new, "Service", name) == named(old, "Service", name)
-    for direction in ("ingress", "egress"):
-        before, after = (named(objects, "NetworkPolicy", "logcluster")["spec"][direction] for objects in (old, new))
-        for rule in after:  # the AMQP, MQTT and SQS ports are newer
-            if "ports" in rule:
-                rule["ports"] = [port for port in rule["ports"] if port["port"] not in ("amqp", "mqtt", "sqs")]
-        assert [rule for rule in before if rule not in after] == []
-    assert "LOGCLUSTER_POD_EXTERNAL" not in pods_of(new, named(new, "StatefulSet", "logcluster"))[0].init_environment
-
-
 @pytest.mark.parametrize(
-    "options", ["--stable-addresses", "--external nodeport", "--external-anonymous", "--brokers-per-pod 2"]
+    ("answers", "step"),
+    [
+        (ANSWERS_OF_0_2_0, "convert it"),
+        (ANSWERS_OF_0_2_0 | {"external_domain": "a.example"}, "convert it"),
+        (
+            ANSWERS_OF_0_2_0 | {"external_domain": "a.example", "external": "loadbalancer", "single_address": True},
+            "--external none",
+        ),
+    ],
+    ids=["plain", "external", "external, regenerated by 0.14.0"],
 )
-def test_old_external_access_rules_out_other_addresses(external: Path, options: str) -> None:
-    result = write(external, *options.split())
+def test_an_overlay_of_0_2_0_is_refused_and_left_unchanged(plain: Path, answers: Object, step: str) -> None:
+    (plain / "answers.json").write_text(json.dumps(answers))
+    before = contents(plain)
+    result = write(plain)
     assert result.exit_code == 1
-    assert "--external none" in result.stderr
+    assert step in result.stderr and "release 0.14.0" in result.stderr
+    assert contents(plain) == before
 
 
-def test_old_external_access_is_removed_and_added_again(external: Path) -> None:
-    assert "When all pods have restarted" in write(external, "--external", "none").stderr
-    objects = render(external)
-    assert addresses(objects)[0][0] == "logcluster-0.logcluster-headless.streams.svc"
-    assert "0.0.0.0/0" in str(of_kind(objects, "NetworkPolicy")), "the old pods are reached through load balancers"
-    objects = render(generated(external, "--external-domain", "a.example", "--stable-addresses"))
-    assert "0.0.0.0/0" not in str(of_kind(objects, "NetworkPolicy"))
-    assert named(objects, "Service", "logcluster-0-external")["spec"]["ports"][0]["targetPort"] == "ext-grpc"
-    assert sorted(path.name for path in (external / "brokers").iterdir()) == ["kustomization.yaml", "nodes.yaml"]
-
-
-def test_second_broker_keeps_replicas_apart_with_old_external_access(external: Path) -> None:
-    with (generated(external) / "brokers" / "kustomization.yaml").open("r+") as file:
-        text = file.read().replace("components: []", "components: [../components/second-broker]")
-        file.seek(0)
-        file.write(text)
-    objects = render(external)
-    pods = [pods_of(objects, named(objects, "StatefulSet", "logcluster"), container=number)[0] for number in range(2)]
-    assert [pod.environment["LOGCLUSTER_NODE_MACHINE"] for pod in pods] == ["logcluster-0"] * 2
-
-
-def test_components_that_the_user_copied_are_kept_and_still_work(originals: Path, external: Path) -> None:
-    for name in ("tls", "second-broker"):
-        shutil.copytree(originals / "release/deploy/k8s/components" / name, external / "components" / name)
-    with (external / "kustomization.yaml").open("a") as file:
+def test_components_that_the_user_wrote_are_kept(plain: Path) -> None:
+    text = "apiVersion: kustomize.config.k8s.io/v1alpha1\nkind: Component\n"
+    own = [plain / "components" / name / "kustomization.yaml" for name in ("tls", "second-broker")]
+    for path in own:
+        path.write_text(text)
+    with (plain / "kustomization.yaml").open("a") as file:
         file.write("components: [components/tls, components/second-broker]\n")
-    certificates = of_kind(render(external), "Certificate")
-    assert "components/tls/ was not generated" in write(external).stderr
-    assert of_kind(render(external), "Certificate") == certificates
-    assert "conflict with the component tls" in write(external, "--tls").stderr
-    result = write(external, "--external", "none", "--stable-addresses")
-    assert "conflict with the component second-broker" in result.stderr
+    assert "components/tls/ was not generated" in write(plain).stderr
+    assert [path.read_text() for path in own] == [text, text]
+    assert "conflict with the component tls" in write(plain, "--tls").stderr
+    assert "conflict with the component second-broker" in write(plain, "--stable-addresses").stderr

@@ -18,10 +18,6 @@
 {{- $values := .Values -}}
 {{- $console := $values.console -}}
 {{- $hasUsers := $values.admin.passwordSecret -}}
-{{- $version := regexFind "^[0-9]+\\.[0-9]+\\.[0-9]+" $values.image.tag -}}
-{{- if and (not $values.image.digest) (regexMatch "^0\\.[0-6]\\." $version) -}}
-{{- fail (printf "The image %s has no console. Use 0.13.0 or newer, or set console.enabled=false." $values.image.tag) -}}
-{{- end -}}
 {{- if and (or $console.publicUrl $console.ingress.enabled) (not (or $hasUsers $console.allowAnonymous)) -}}
 {{- fail "console.publicUrl and console.ingress would expose a cluster without users, in which every visitor has full access. Set admin.passwordSecret, or console.allowAnonymous=true if you intend that." -}}
 {{- end -}}

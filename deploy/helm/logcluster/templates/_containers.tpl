@@ -3,8 +3,7 @@
 {{- $values := .root.Values -}}
 - name: init
   {{- include "logcluster.imageFields" .root | nindent 2 }}
-  # Images up to 0.2.0 lack the command and exit with 2. Their nodes use the environment alone.
-  command: ["sh", "-c", "logcluster kubernetes init || [ $? = 2 ]"]
+  command: ["logcluster", "kubernetes", "init"]
   env:
     {{- include "logcluster.podEnvironment" . | nindent 4 }}
     - name: NODE_NAME

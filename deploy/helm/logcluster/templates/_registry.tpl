@@ -17,10 +17,6 @@
 {{- define "logcluster.checkRegistry" -}}
 {{- $values := .Values -}}
 {{- $registry := $values.schemaRegistry -}}
-{{- $version := regexFind "^[0-9]+\\.[0-9]+\\.[0-9]+" $values.image.tag -}}
-{{- if and (not $values.image.digest) (regexMatch "^0\\.[0-7]\\." $version) -}}
-{{- fail (printf "The image %s has no schema registry. Use 0.13.0 or newer, or set schemaRegistry.enabled=false." $values.image.tag) -}}
-{{- end -}}
 {{- if $values.admin.passwordSecret -}}
 {{- if not $registry.passwordSecret -}}
 {{- fail "In a cluster with users, the schema registry needs an account. Set schemaRegistry.passwordSecret to a Secret with the key \"password\"." -}}

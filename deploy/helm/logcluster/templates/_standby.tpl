@@ -6,10 +6,6 @@
 {{- define "logcluster.checkStandby" -}}
 {{- $values := .Values -}}
 {{- $standby := $values.standby -}}
-{{- $version := regexFind "^[0-9]+\\.[0-9]+\\.[0-9]+" $values.image.tag -}}
-{{- if and (not $values.image.digest) (regexMatch "^0\\.([0-9]|1[01])\\." $version) -}}
-{{- fail (printf "The image %s cannot be a standby. Use 0.13.0 or newer, or set standby.enabled=false." $values.image.tag) -}}
-{{- end -}}
 {{- if not $standby.source -}}
 {{- fail "Set standby.source to the address of the cluster to follow: HOST:PORT, or kafka://HOST:PORT." -}}
 {{- end -}}

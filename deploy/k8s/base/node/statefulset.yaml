@@ -71,8 +71,7 @@ spec:
         - name: init
           image: logcluster
           imagePullPolicy: IfNotPresent
-          # Images up to 0.2.0 lack the command and exit with 2. Their nodes use the environment alone.
-          command: ["sh", "-c", "logcluster kubernetes init || [ $? = 2 ]"]
+          command: ["logcluster", "kubernetes", "init"]
           env:
             - name: POD_NAME
               valueFrom:
