@@ -7,7 +7,7 @@ from support.sim.backups import folder
 from support.sim.mqtt_sessions import MqttCluster
 
 from logcluster.apps.backup import create_backup, restore_backup
-from logcluster.apps.backup.state import importer
+from logcluster.apps.backup.state import importer, mqtt
 from logcluster.apps.backup.targets import Targets
 from logcluster.broker.mqtt.forwarder import LineForwarder
 from logcluster.core.mqtt import records
@@ -192,6 +192,7 @@ def test_mqtt_shards_in_use_are_protected_from_a_restore(backup):
             ("closed", 3, [], "has 2 partitions"),
             ("closed", 0, [], "cannot have partition"),
             ("closed", 2, [(records.line_key("mqtt", 0), encode_record(records.LineRecord("mqtt", 0)))], "kind of"),
+            ("closed", 2, [(records.packet_id_key(1, 7), encode_record(records.Mark()))], "kind of"),
         ):
             topic_id = (await client.admin.describe_topic(topic)).topic_id
             mark = records.RestoreMark(topic_id, cluster.shard_index("live"), count)
@@ -212,9 +213,11 @@ def test_mqtt_shards_in_use_are_protected_from_a_restore(backup):
     play(target, seed=2, partitions=2)
 
 
-@pytest.mark.parametrize("is_in_the_log", [False, True])
-def test_a_staged_mqtt_message_is_restored_exactly_once(tmp_path, monkeypatch, is_in_the_log):
+@pytest.mark.parametrize(("is_in_the_log", "has_packet_ids"), [(False, False), (True, False), (True, True)])
+def test_a_staged_mqtt_message_is_restored_exactly_once(tmp_path, monkeypatch, is_in_the_log, has_packet_ids):
     message = Publication(b"t", b"once", 2)
+    if has_packet_ids:  # as in a backup of release 0.13.0
+        monkeypatch.setattr(mqtt, "_KINDS", tuple(sorted((*mqtt._KINDS, records.PACKET_ID))))
 
     async def source(cluster, client):
         sender, busy = await cluster.connect("sender"), await cluster.connect("busy")
