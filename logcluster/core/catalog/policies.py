@@ -29,7 +29,6 @@ from logcluster.model.routing.entries import (
 )
 from logcluster.model.routing.table_json import table_to_json
 
-POLICIES_LEVEL: Final = 4
 POLICY_CHANGES_MAX: Final = 100
 """In one request, which is stored atomically."""
 DEFINITION_SIZE_BYTES_MAX: Final = 2_048
