@@ -36,7 +36,7 @@ DEV_GROUP_PARTITIONS: Final = 8
 """Of the internal topic of consumer groups: enough for a cluster on one machine."""
 
 OPTIONAL_PROTOCOLS: Final = ("amqp", "mqtt", "sqs")
-"""A node starts without these listeners if their ports are taken: clusters of earlier releases did not need them."""
+"""A node starts without these listeners if their ports are taken: directories of 0.2.0 reserved none."""
 
 Settings = Mapping[str, Mapping[str, object]]
 """Additions to node.toml: section -> key -> value; None: the key is left out."""
@@ -206,7 +206,7 @@ def configured_text(plan: NodePlan, overrides: Sequence[str], name: str) -> str:
 
 
 def configured_port(plan: NodePlan, overrides: Sequence[str], protocol: str) -> int:
-    """Return the optional port that a node would open, or 0. The node.toml of an older release has none."""
+    """Return the optional port that a node would open, or 0. The node.toml of release 0.2.0 has none."""
     text = configured_text(plan, overrides, f"listeners.{protocol}_port")
     return min(int(text), PORT_LAST) if text.isdecimal() else 0
 

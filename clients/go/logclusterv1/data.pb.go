@@ -739,7 +739,7 @@ type FetchRequest struct {
 	// The rack of the client. It applies to the partitions that set `accepts_follower`.
 	RackId     string            `protobuf:"bytes,6,opt,name=rack_id,json=rackId,proto3" json:"rack_id,omitempty"`
 	Partitions []*FetchPartition `protobuf:"bytes,7,rep,name=partitions,proto3" json:"partitions,omitempty"`
-	// If set, even the first batch or Record must fit into `max_bytes`. Ignored before version 0.14.
+	// If set, even the first batch or Record must fit into `max_bytes`.
 	StrictMaxBytes bool `protobuf:"varint,8,opt,name=strict_max_bytes,json=strictMaxBytes,proto3" json:"strict_max_bytes,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

@@ -238,8 +238,7 @@ type GetMetadataResponse struct {
 	Topics         []*Topic  `protobuf:"bytes,5,rep,name=topics,proto3" json:"topics,omitempty"`
 	// The partitions of `lost_leaders` that now have newer leaders.
 	Leaders []*TopicLeaders `protobuf:"bytes,6,rep,name=leaders,proto3" json:"leaders,omitempty"`
-	// The cluster time, in milliseconds since the Unix epoch. 0 while the broker is unsure of it, and
-	// before 0.14.0.
+	// The cluster time, in milliseconds since the Unix epoch. 0 while the broker is unsure of it.
 	TimeMs int64 `protobuf:"varint,7,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
 	// True if this broker has lost contact with the controller. Another one may know newer metadata.
 	Stale         bool `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"`
@@ -594,7 +593,7 @@ type Topic struct {
 	Compression string `protobuf:"bytes,8,opt,name=compression,proto3" json:"compression,omitempty"`
 	// How producers should map keys to partitions by default: the topic's `partitioner`. Empty means `murmur2`.
 	Partitioner string `protobuf:"bytes,9,opt,name=partitioner,proto3" json:"partitioner,omitempty"`
-	// The topic's `max.message.bytes`. Zero from brokers before 0.14.
+	// The topic's `max.message.bytes`.
 	MaxMessageBytes int32 `protobuf:"varint,10,opt,name=max_message_bytes,json=maxMessageBytes,proto3" json:"max_message_bytes,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

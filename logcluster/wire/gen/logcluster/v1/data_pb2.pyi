@@ -367,7 +367,7 @@ class FetchRequest(_message.Message):
     rack_id: _builtins.str
     """The rack of the client. It applies to the partitions that set `accepts_follower`."""
     strict_max_bytes: _builtins.bool
-    """If set, even the first batch or Record must fit into `max_bytes`. Ignored before version 0.14."""
+    """If set, even the first batch or Record must fit into `max_bytes`."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchPartition]: ...
     def __init__(

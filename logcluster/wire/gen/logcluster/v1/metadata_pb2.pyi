@@ -140,9 +140,7 @@ class GetMetadataResponse(_message.Message):
     later.
     """
     time_ms: _builtins.int
-    """The cluster time, in milliseconds since the Unix epoch. 0 while the broker is unsure of it, and
-    before 0.14.0.
-    """
+    """The cluster time, in milliseconds since the Unix epoch. 0 while the broker is unsure of it."""
     stale: _builtins.bool
     """True if this broker has lost contact with the controller. Another one may know newer metadata."""
     @_builtins.property
@@ -313,7 +311,7 @@ class Topic(_message.Message):
     partitioner: _builtins.str
     """How producers should map keys to partitions by default: the topic's `partitioner`. Empty means `murmur2`."""
     max_message_bytes: _builtins.int
-    """The topic's `max.message.bytes`. Zero from brokers before 0.14."""
+    """The topic's `max.message.bytes`."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property
