@@ -1,6 +1,6 @@
 # syntax=docker/dockerfile:1
-# Build from the repository root: docker build -f deploy/Dockerfile -t logcluster:0.14.0 .
-# The image runs a node by default, or any other command: `docker run --rm logcluster:0.14.0 topic ls --bootstrap ...`.
+# Build from the repository root: docker build -f deploy/Dockerfile -t logcluster:0.15.0 .
+# The image runs a node by default, or any other command: `docker run --rm logcluster:0.15.0 topic ls --bootstrap ...`.
 #
 # For reproducible builds, pin the base image by digest:
 #   --build-arg BASE_IMAGE=python:3.13-slim-bookworm@sha256:...

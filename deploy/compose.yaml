@@ -8,7 +8,7 @@
 name: logcluster
 
 x-container: &container
-  image: logcluster:0.14.0
+  image: logcluster:0.15.0
   read_only: true
   cap_drop: ["ALL"]
   security_opt: ["no-new-privileges:true"]

@@ -196,7 +196,7 @@ if TYPE_CHECKING:
     from logcluster.model.tls import Tls as Tls
     from logcluster.record.dead_letters import LetterHistory as LetterHistory
 
-__version__ = "0.14.0"
+__version__ = "0.15.0"
 
 _NAMES = {
     "AccessKeyFacts": "logcluster.client.admin.rights",

@@ -11,4 +11,4 @@ resources:
 images:
   - name: logcluster-chaos
     newName: logcluster-chaos
-    newTag: 0.14.0
+    newTag: 0.15.0

@@ -10,7 +10,7 @@ components:
 images:
   - name: logcluster
     newName: logcluster
-    newTag: 0.14.0
+    newTag: 0.15.0
 replicas:
   - name: logcluster
     count: 1

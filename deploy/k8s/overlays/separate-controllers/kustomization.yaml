@@ -10,4 +10,4 @@ resources:
 images:
   - name: logcluster
     newName: logcluster
-    newTag: 0.14.0
+    newTag: 0.15.0

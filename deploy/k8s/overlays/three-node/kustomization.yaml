@@ -12,7 +12,7 @@ components:
 images:
   - name: logcluster
     newName: logcluster
-    newTag: 0.14.0
+    newTag: 0.15.0
 replicas:
   - name: logcluster
     count: 3

@@ -5,7 +5,7 @@
   <artifactId>tests</artifactId>
   <version>1</version>
   <dependencies>
-    <dependency><groupId>logcluster</groupId><artifactId>logcluster-grpc</artifactId><version>0.14.0</version></dependency>
+    <dependency><groupId>logcluster</groupId><artifactId>logcluster-grpc</artifactId><version>0.15.0</version></dependency>
     <dependency><groupId>org.junit.platform</groupId><artifactId>junit-platform-console-standalone</artifactId><version>1.13.4</version></dependency>
     <dependency>
       <groupId>com.google.googlejavaformat</groupId><artifactId>google-java-format</artifactId><version>1.28.0</version>
