@@ -10,16 +10,14 @@ from pathlib import Path
 from typing import Final
 
 from chaos.interfaces import FaultFailed
-from logcluster.devcluster.layout import Settings
 
 ROOT: Final = Path(__file__).resolve().parent.parent
-FIRST_RELEASE: Final = "4217792"
-"""It knows feature level 1 and says nothing of levels."""
-SECOND_RELEASE: Final = "0bff31b1"
+PREVIOUS_RELEASE: Final = "7bdc1098"
+"""0.14.0, the only release from which a cluster can be upgraded node by node."""
 PACKAGES: Final = ("logcluster", "chaos")
 
 
-def why_no_release(commit: str = FIRST_RELEASE) -> str:
+def why_no_release(commit: str = PREVIOUS_RELEASE) -> str:
     """Why the code of a commit cannot be had here; empty where it can."""
     try:
         found = subprocess.run(
@@ -33,7 +31,7 @@ def why_no_release(commit: str = FIRST_RELEASE) -> str:
     return ""
 
 
-def take_release(folder: Path, commit: str = FIRST_RELEASE) -> Path:
+def take_release(folder: Path, commit: str = PREVIOUS_RELEASE) -> Path:
     """Put the packages of a commit into `folder`, which is returned; processes with it in PYTHONPATH run them.
 
     Raises:
@@ -58,14 +56,3 @@ def unpack(files: tarfile.TarFile, folder: Path) -> None:
         files.extractall(folder, filter="data")
     else:
         files.extractall(folder)
-
-
-def for_release(settings: Settings, commit: str = FIRST_RELEASE) -> Settings:
-    """The settings of nodes that run a release, without those that it does not know."""
-    if not commit.startswith((FIRST_RELEASE, SECOND_RELEASE)):
-        return settings
-    unknown = {"listeners": ["amqp_port", "mqtt_port", "sqs_port"]}
-    if commit.startswith(FIRST_RELEASE):
-        unknown = {"listeners": [*unknown["listeners"], "kafka_port"], "security": ["secret_file"]}
-    removed = {section: {**settings.get(section, {}), **dict.fromkeys(keys)} for section, keys in unknown.items()}
-    return {**settings, **removed}

@@ -5,13 +5,6 @@ from __future__ import annotations
 import json
 from collections import Counter
 from pathlib import Path
-from typing import Final
-
-FIRST_RELEASE_FAULT: Final = "in append_as_follower\n    assert follower is not None\n"
-"""While it stops, 0.1.0 may receive batches for a partition that it no longer follows. It appends none of them.
-
-Other exceptions of a release count, because the current code may have provoked them.
-"""
 
 
 def logged_exceptions(nodes: Path) -> list[str]:
@@ -28,7 +21,7 @@ def logged_exceptions(nodes: Path) -> list[str]:
                 except ValueError:
                     continue  # torn by a kill
                 exception = event.get("exception")
-                if event.get("level") == "error" and exception and FIRST_RELEASE_FAULT not in exception:
+                if event.get("level") == "error" and exception:
                     counts[event["event"].splitlines()[0], exception.splitlines()[-1]] += 1
         problems += [f"{path.parent.name} logged {name}: {error} ({count}x)" for (name, error), count in counts.items()]
     return problems

@@ -29,7 +29,7 @@ from chaos.node_link_table import End
 from chaos.node_process import ChaosProcesses
 from chaos.node_remote import RemoteFaults, ruler_of
 from chaos.object_store import why_no_seaweedfs
-from chaos.releases import for_release, take_release, why_no_release
+from chaos.releases import take_release, why_no_release
 from chaos.targets.base import (
     FILLER_FILE,
     NO_PACKET_FILTER,
@@ -117,8 +117,7 @@ class ProcessTarget:
         if self._release is not None:
             self._processes.other_code = dict.fromkeys(self.broker_ids, self._release)
         try:
-            settings = options.settings if self._release is None else for_release(options.settings, options.release)
-            self._processes.write_configs(cluster_id=SystemEntropy().random_id().hex(), settings=settings)
+            self._processes.write_configs(cluster_id=SystemEntropy().random_id().hex(), settings=options.settings)
             for plan in plans:
                 if options.disk_bytes_max is not None:
                     self._small_filesystems.mount(plan.data_directory, size_bytes=options.disk_bytes_max)

@@ -187,7 +187,7 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
         torn_logs={(TopicId(item.topic_id), item.partition) for item in request.torn_logs},
         has_unverified_logs=request.has_unverified_logs,
         replica_reports=reports_from_pb(request.replica_reports),
-        feature_level_max=request.feature_level_max or FEATURE_LEVEL_FIRST,
+        feature_level_max=request.feature_level_max,
         disk_full=request.disk_full,
         storage_use={item.topic_prefix: item.size_bytes for item in request.storage_use},
         waiting_use={item.topic_prefix: item.size_bytes for item in request.waiting_use},

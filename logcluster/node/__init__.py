@@ -37,6 +37,7 @@ from logcluster.node.decommission import check_not_decommissioned, mark_decommis
 from logcluster.node.environment import Environment
 from logcluster.node.listeners import NodeListeners
 from logcluster.node.metrics import NodeMetrics
+from logcluster.node.older_cluster import check_not_older_cluster
 from logcluster.node.security import NodeSecurity
 from logcluster.node.settings import SettingsFollower
 from logcluster.objects.store import ObjectStore
@@ -184,6 +185,8 @@ class Node:
             self.config, clock=environment.machine_clock, disk=environment.disk, network=environment.network
         )
         await stack.enter_async_context(security)
+        if not self._is_lane_only:  # otherwise, all nodes are in this process
+            await check_not_older_cluster(environment, security)
         self._build(security)
         context = self.context
         await stack.enter_async_context(context.authentication)

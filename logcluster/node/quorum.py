@@ -16,6 +16,7 @@ from logcluster.api.quorum_description import describe_quorum, find_quorum
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.controller.probing import LaneProber
 from logcluster.broker.controller.quorum_changes import QuorumChanges
+from logcluster.broker.metadata.older_nodes import older_nodes, refusal
 from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.raft.peer import RaftStub, StubRaftPeer
 from logcluster.broker.requests.access import Access
@@ -84,6 +85,7 @@ class NodeQuorum:
             on_fault=environment.on_fault,
         )
         controller.attach(self.raft)
+        controller.check_no_older_node = self._check_no_older_node
         controller.evidence, controller.allowance_ms = broker.evidence, broker.lifecycle.pauses.allowance_ms
         environment.settings.watch(partial(_controller_config, environment), controller.reconfigure)
 
@@ -171,6 +173,14 @@ class NodeQuorum:
             clock=self._clock,
             silence_ms_min=self._config.quorum.election_timeout_ms * 3 // 2,
         )
+
+    async def _check_no_older_node(self, image: MetadataImage) -> None:
+        """Refuse a migration that would stop a running node. The check at startup knows only the voters."""
+        brokers = (Endpoint(broker.host, broker.lane_port) for broker in image.brokers.values() if broker.host)
+        endpoints = dict.fromkeys([*self.known_voters().values(), *brokers])
+        config = self._config
+        if older := await older_nodes(self._channels, endpoints, cluster_id=config.cluster.id, node_id=config.node.id):
+            raise refusal(older[0])
 
     def _peer(self, controller: ControllerDriver, node_id: int) -> StubRaftPeer:
         return StubRaftPeer(

@@ -133,6 +133,7 @@ FAILPOINTS: Final[Mapping[str, str]] = {
     "raft.leadership.before_announce": "the leader has changed, but the listener is not notified",
     # Controller.
     "controller.commit.before_propose": "a request is decided in the working state, and not proposed",
+    "controller.migration.after_propose": "the entry that sets the first feature level is proposed, and not committed",
     "controller.commit.after_propose": "a request's entry is proposed, and not committed",
     "controller.apply.before_answers": "a request's entry is committed and applied, but no response is sent",
     "controller.reign.before_begin": "a new active controller has not loaded its working state",

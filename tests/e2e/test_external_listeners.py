@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import confluent_kafka
 import pytest
-from compatibility.recorded_releases import RELEASES
 from confluent_kafka.admin import AdminClient, ConfigResource
 from e2e_support import Raw, run_cli
 from kafka.protocol.consumer import FetchRequest
@@ -27,10 +23,8 @@ from support.cluster.nat import BROKERS, EXTERNAL_HOST, HOST, NatCluster, nat_cl
 from support.cluster.one_address import work_through
 
 import logcluster
-from chaos.releases import for_release, take_release, why_no_release
 from logcluster.api.kafka.codec.messages import to_uuid
 from logcluster.client.client import Client
-from logcluster.devcluster import processes
 from logcluster.model.errors import AuthenticationFailed, BrokerNotAvailable, ClusterAuthorizationFailed
 from logcluster.sim.workload.kafka.connection import KafkaConnection
 from logcluster.wire.gen.logcluster.v1 import groups_pb2, schedules_pb2, transactions_pb2
@@ -277,54 +271,6 @@ async def test_kcat_and_the_command_line_work_from_outside(tmp_path: Path) -> No
         cluster.bootstrap = f"{EXTERNAL_HOST}:{cluster.advertised[0]['grpc']}"
         doctor = await cli("doctor")
         assert doctor.returncode and "set `external.host` on broker 2" in doctor.stdout
-
-
-OLD_CLIENT = """
-import asyncio, sys, logcluster
-
-async def main():
-    async with logcluster.connect(sys.argv[1]) as client:
-        async with client.producer() as producer:
-            for partition in range(3):
-                await producer.send("orders", b"old", partition=partition)
-        async with client.consumer("orders", group="old", start="earliest") as consumer:
-            await anext(aiter(consumer))
-        print(logcluster.__file__, *{broker.host for broker in await client.admin.list_brokers()})
-
-asyncio.run(main())
-"""
-
-
-@pytest.mark.long
-async def test_addresses_take_effect_when_an_upgrade_raises_the_level_and_old_clients_use_them(tmp_path: Path) -> None:
-    commit = next(release.commit for release in RELEASES if release.feature_level == 2)
-    if why := why_no_release(commit):
-        pytest.skip(f"THE UPGRADE IS NOT TESTED: {why}")
-    (tmp_path / "release").mkdir()
-    release = take_release(tmp_path / "release", commit)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(processes, "logcluster", SimpleNamespace(__file__=str(release / "logcluster" / "__init__.py")))
-        async with nat_cluster(tmp_path, for_release({}, commit), is_exposed=False) as cluster:
-            patch.undo()
-            async with logcluster.connect(cluster.internal) as inside:
-                await inside.admin.create_topic("orders", partitions=3, replication_factor=3)
-                for broker in BROKERS:
-                    await wait_exposed(cluster, set())
-                    with cluster.processes.plan(broker).config_path.open("a") as config:
-                        config.write("\n[external]\nallow_anonymous = true\n")
-                    await cluster.restart(broker)
-                    await write(inside, b"during the upgrade")
-            await wait_exposed(cluster, {0, 1, 2})
-            old = await asyncio.to_thread(
-                subprocess.run,
-                [sys.executable, "-c", OLD_CLIENT, cluster.bootstrap],
-                cwd=release,
-                env={**os.environ, "PYTHONPATH": str(release)},
-                capture_output=True,
-                text=True,
-                timeout=120,
-            )
-    assert old.stdout.split() == [str(release / "logcluster" / "__init__.py"), EXTERNAL_HOST], old.stderr
 
 
 async def test_messaging_needs_no_external_address_for_each_broker(tmp_path: Path) -> None:

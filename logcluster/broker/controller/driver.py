@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from random import Random
 from typing import Final
@@ -124,6 +124,8 @@ class ControllerDriver:
         """What the nodes report about each other; the node keeps it current."""
         self.allowance_ms: Callable[[], int] = int
         """See `PauseDetector.allowance_ms`."""
+        self.check_no_older_node: Callable[[MetadataImage], Awaitable[None]] | None = None
+        """Awaited before older metadata is migrated. Its error stops the node."""
         self.on_active_tick: Callable[[], None] = lambda: None
         """On the active controller, called at every tick."""
 
@@ -278,22 +280,25 @@ class ControllerDriver:
                 log.warning("broker_impaired", broker_id=broker.broker_id, evidence=broker.impairment)
 
     async def _migrate(self) -> None:
-        """Commit the entry that must precede all others, and become active. After a failure, the next tick retries."""
+        """Commit the entry that must precede all others, and become active. After a refusal, the next tick retries."""
+        if self.committed.cluster_id and self.check_no_older_node is not None:
+            await self.check_no_older_node(self.committed)
+        before, config = self.committed, self._config
         try:
-            if not self._may_reactivate():
-                return
-            before, config = self.committed, self._config
-            level = config.feature_level_max if config.auto_upgrade else FEATURE_LEVEL_MIN
-            records = first_records(before, new_cluster_level=level)
-            await self._quorum.propose_nowait(encode_batch(records, feature_level=records[0].feature_level))[1]
-            log_level_change(before, self.committed)
+            if self._may_reactivate() and before.feature_level < FEATURE_LEVEL_MIN:
+                level = config.feature_level_max if config.auto_upgrade else FEATURE_LEVEL_MIN
+                records = first_records(before, new_cluster_level=level)
+                _, committed = self._quorum.propose_nowait(
+                    encode_batch(records, feature_level=records[0].feature_level)
+                )
+                failpoint("controller.migration.after_propose")
+                await committed
+                log_level_change(before, self.committed)
+                if self._active is None and self._may_reactivate():
+                    self._activate(self._quorum.term)
         except LogClusterError as error:
-            log.info("own_request_refused", request="migration", error=str(error))
-            return
-        finally:
-            self._is_migrating = False
-        if self._active is None and self._may_reactivate():
-            self._activate(self._quorum.term)
+            log.info("own_request_refused", request="Migrate", error=str(error))
+        self._is_migrating = False
 
     def _deactivate(self) -> None:
         active, self._active = self._active, None
@@ -346,11 +351,6 @@ class ControllerDriver:
             raise self._not_controller()
         if active.waiting_count >= CONTROLLER_QUEUE_LENGTH_MAX:
             raise Overloaded("the controller has too many pending requests")
-        if isinstance(request, CreateTopics):
-            # A topic gets the defaults of the newest level that everybody knows by now.
-            self._upgrade_if_due(active)
-            if self._active is not active:
-                raise self._not_controller()
         return active
 
     def _finish(

@@ -31,8 +31,6 @@ ANSWER_MS: Final = 1_000
 """A change that takes longer goes on after the answer."""
 PROBE_TIMEOUT_MS: Final = 1_000
 POLL_MS: Final = 50
-FEATURE_LEVEL_OF_ADDING: Final = 2
-"""Nodes of the first release look for voters in `quorum.voters` only, and stop at one that is not there."""
 
 
 class VoterChange(StrEnum):
@@ -144,15 +142,6 @@ class QuorumChanges:
             return self._raft.remove_voter(node_id)
         if change is VoterChange.REPLACE and known is None and not self._was_voter(node_id):
             raise self._no_such_voter(node_id, f"; to add this node, run `logcluster cluster quorum add {node_id}`")
-        feature_level = self._metadata().feature_level
-        if change is VoterChange.ADD and feature_level < FEATURE_LEVEL_OF_ADDING:
-            raise InvalidRequest(
-                f"adding a voter requires feature level {FEATURE_LEVEL_OF_ADDING}, but the cluster is at level "
-                f"{feature_level}",
-                hint=(
-                    "upgrade every node; `logcluster cluster upgrade --dry-run` lists the nodes that block the upgrade"
-                ),
-            )
         voter = await self._look(node_id, self._endpoint(node_id, address), needs_role=change is VoterChange.ADD)
         if known is not None and known.accepts_directory(voter.directory_id):
             return None

@@ -60,6 +60,11 @@ class MetadataLoader:
         self._publishers: list[MetadataPublisher] = []
         self._waiters: dict[asyncio.Future[None], Callable[[MetadataImage], bool]] = {}
 
+    @property
+    def replayed(self) -> MetadataImage:
+        """The newest image, even if its feature level is too low to publish it."""
+        return self._replayed
+
     def subscribe(self, publisher: MetadataPublisher) -> None:
         """Add a follower; it is told the present state first, if there is any."""
         self._publishers.append(publisher)

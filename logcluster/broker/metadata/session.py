@@ -4,8 +4,8 @@ The session is one stream that sends heartbeats and receives committed metadata.
 session timeout, the broker immediately looks for the active controller and resumes from its own position.
 `StaleBrokerEpoch` means that the registration is outdated, and the broker registers again. Some errors are fatal:
 another live process has the same id (after two session timeouts, because the broker's own predecessor may still
-count as alive), the cluster id differs, this version cannot read the metadata, or the cluster does not allow the
-broker's settings.
+count as alive), the cluster id differs, this version cannot run at the cluster's feature level, or the cluster
+does not allow the broker's settings.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ import grpc
 
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.loader import RECORDS_PER_TURN, MetadataLoader
+from logcluster.broker.metadata.older_nodes import UPGRADE_HINT
 from logcluster.broker.metadata.pauses import PAUSE_MS_MIN, PauseDetector
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 from logcluster.model.errors import (
     Disconnected,
     DuplicateBrokerRegistration,
@@ -386,11 +387,19 @@ class BrokerLifecycle:
         except LogClusterError as error:
             # Trying again would not help: the fault handler stops the node.
             raise InvariantViolation("committed metadata can be applied", cause=repr(error)) from error
+        self._check_controller_is_current()
         self._set_fenced(message.is_fenced)
         if message.may_shut_down:
             self._may_shut_down.set()
         if self._loader.image.offset != before and self._is_position_awaited():
             self._heartbeat_now.set()
+
+    def _check_controller_is_current(self) -> None:
+        """A controller of this version migrates the metadata before it registers a broker."""
+        image, registered_at = self._loader.replayed, self.broker_epoch
+        if image.feature_level < FEATURE_LEVEL_MIN and registered_at is not None and image.offset >= registered_at:
+            message = f"the cluster is running at feature level {image.feature_level}, but this version needs level"
+            self._on_fatal(UnsupportedVersion(f"{message} {FEATURE_LEVEL_MIN}", hint=UPGRADE_HINT))
 
     def _note_answered(self, sequence: int) -> None:
         """The controller had heard this heartbeat, and all before it, when it spoke."""

@@ -7,7 +7,6 @@ from typing import Any, Final, Protocol, TypeVar
 
 import grpc
 
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST
 from logcluster.core.raft.messages import (
     AppendRequest,
     AppendResponse,
@@ -91,7 +90,7 @@ class StubRaftPeer:
             self._stub().AppendEntries(message, timeout=timeout_ms / 1000)
         )
         if self._on_answer is not None:
-            self._on_answer(answer.feature_level_max or FEATURE_LEVEL_FIRST, answer.demands_proof_of_nodes)
+            self._on_answer(answer.feature_level_max, answer.demands_proof_of_nodes)
         return append_response_from_pb(answer)
 
     async def timeout_now(self, request: TimeoutNowRequest, *, timeout_ms: int) -> TimeoutNowResponse:

@@ -1,10 +1,9 @@
 """Raises the cluster's feature level once every node supports the new level.
 
 Brokers report their highest supported level when they register and in heartbeats, and voters in every response to
-their leader. Nodes of the first release report nothing, which means level 1. The level is raised to the highest
-that all nodes support, and only while all are reachable, because an unreachable node might return with any
-version. The level never decreases, so a node that does not support the current level is rejected when it
-registers, before it can do any harm.
+their leader. The level is raised to the highest that all nodes support, and only while all are reachable, because an
+unreachable node might return with any version. The level never decreases, so a node that does not support the
+current level is rejected when it registers, before it can do any harm.
 """
 
 from __future__ import annotations
@@ -21,9 +20,8 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST
 from logcluster.core.metadata.records import FeatureLevelRecord
-from logcluster.model.errors import InconsistentClusterId, InvalidRequest, UnsupportedVersion
+from logcluster.model.errors import InvalidRequest, UnsupportedVersion
 from logcluster.model.probes import probe
 
 VOTER_SILENCE_MS_MAX: Final = 1_500
@@ -55,7 +53,7 @@ class Voters:
 
     def level_of(self, node_id: int, *, now_ms: int) -> int | None:
         """The newest level that a voter knows; None when it has been silent."""
-        feature_level_max, heard_ms = self._heard.get(node_id, (FEATURE_LEVEL_FIRST, None))
+        feature_level_max, heard_ms = self._heard.get(node_id, (0, None))
         return None if heard_ms is None or now_ms - heard_ms > self._silence_ms_max else feature_level_max
 
 
@@ -72,19 +70,16 @@ class Upgrades:
         self._known = feature_level_max
 
     def check_registration(self, request: RegisterBroker) -> None:
-        """Refuse a program that could not read the metadata.
+        """Refuse a broker that could not read the metadata.
 
         Raises:
             UnsupportedVersion: it is too old.
-            InconsistentClusterId: the same, said to a program of the first release: it stops for this refusal and
-                would ask again for ever after any other.
         """
         feature_level = self._state.image.feature_level
         if request.feature_level_max >= feature_level:
             return
         probe("controller.register.refused_too_old")
-        error = InconsistentClusterId if request.feature_level_max == FEATURE_LEVEL_FIRST else UnsupportedVersion
-        raise error(
+        raise UnsupportedVersion(
             f"node {request.broker_id} runs a version of logcluster that is too old for this cluster: it supports "
             f"feature level {request.feature_level_max}, but the cluster is at level {feature_level}",
             hint="install the version that the other nodes run; `logcluster broker describe` shows it",
@@ -121,7 +116,7 @@ class Upgrades:
 
     def _reachable(self, nodes: tuple[NodeFeatureLevel, ...]) -> int | None:
         """The newest level that every node knows, if it is above the present one."""
-        levels = [node.feature_level_max or FEATURE_LEVEL_FIRST for node in nodes]
+        levels = [node.feature_level_max or 0 for node in nodes]
         reachable = min([self._known, *levels])
         return reachable if reachable > self._state.image.feature_level else None
 

@@ -6,7 +6,9 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.migration import first_records
 from logcluster.core.metadata.records import BrokerChangeRecord, MetadataRecord, ProducerIdsRecord, RegisterBrokerRecord
 from logcluster.core.metadata.registrations import replica_hosts
 from logcluster.core.raft.quorum import majority
@@ -59,6 +61,9 @@ def plan_rebuild(
     """
     nodes = [survivor, *others]
     source = _check_source(survivor, others)
+    if image.feature_level < FEATURE_LEVEL_MIN:
+        migration = first_records(image, new_cluster_level=FEATURE_LEVEL_MIN)
+        image, _ = image.apply(migration, offset=image.offset, term=image.term)
     reports = _check_brokers(image, source, nodes, lost)
     if stored is None:
         _check_no_store(image, reports)

@@ -11,9 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from logcluster.core.metadata.feature_levels import TIERING_LEVEL
 from logcluster.core.metadata.image import MetadataImage, TopicImage
-from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord, MetadataRecord, RemoteLogRecord
+from logcluster.core.metadata.records import ConfigRecord, MetadataRecord, RemoteLogRecord
 from logcluster.core.metadata.tiering_settings import may_have_objects
 from logcluster.core.tiering.names import partition_folder
 from logcluster.model.errors import RemoteDataDamaged
@@ -85,8 +84,6 @@ def plan_remote_logs(image: MetadataImage, stored: Mapping[TopicIdPartition, Sto
         if len(plan.adopted) > adopted_count and topic.settings.is_compacted:
             plan.records += [ConfigRecord(topic=topic.name, key=key, value=to) for key, to in _KEEP_EVERYTHING.items()]
             plan.uncompacted.append(topic.name)
-    if plan.adopted and image.feature_level < TIERING_LEVEL:
-        plan.records.insert(0, FeatureLevelRecord(feature_level=TIERING_LEVEL))
     return plan
 
 

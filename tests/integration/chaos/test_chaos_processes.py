@@ -14,12 +14,11 @@ import pytest_asyncio
 
 import logcluster
 from chaos.interfaces import CLIENTS, ClusterOptions, FaultFailed
-from chaos.releases import FIRST_RELEASE, why_no_release
+from chaos.releases import PREVIOUS_RELEASE, why_no_release
 from chaos.targets.base import why_no_mounts
 from chaos.targets.processes import ProcessTarget
 from logcluster.client.client import Client
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.model.errors import UnsupportedVersion
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2, metadata_pb2_grpc
 
 Partition = metadata_pb2.Partition
@@ -353,11 +352,10 @@ async def test_options_that_cannot_be_had_leave_nothing_behind(tmp_path: Path) -
 @pytest.mark.long
 async def test_a_broker_runs_the_release_until_its_code_is_changed(tmp_path: Path) -> None:
     target = ProcessTarget()
-    await target.start(ClusterOptions(brokers=1, release=FIRST_RELEASE), tmp_path)
+    await target.start(ClusterOptions(brokers=1, release=PREVIOUS_RELEASE), tmp_path)
     try:
         async with logcluster.connect(target.bootstrap()) as client:
-            with pytest.raises(UnsupportedVersion):
-                await client.admin.upgrade_cluster(validate_only=True)
+            assert (await client.admin.upgrade_cluster(validate_only=True)).feature_level_max < FEATURE_LEVEL_MAX
             with pytest.raises(FaultFailed, match="broker 0 is running"):
                 await target.change_code(0, to_release=False)
             assert target.runs_release(0)

@@ -11,7 +11,10 @@ from logcluster.broker.controller.probing import Outcome
 from logcluster.broker.raft.ports import CommittedEntry, Leadership
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.controller.requests import CreateTopics, Heartbeat, NewTopic, RegisterBroker
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.core.raft.messages import Voter
+from logcluster.wire.records import encode_batch
 
 
 class SteppedClock:
@@ -59,10 +62,16 @@ class Prober:
         return self.outcome
 
 
-class ManualQuorum:
-    """One node that leads; entries wait for `commit`."""
+def founding(level):
+    return encode_batch([FeatureLevelRecord(feature_level=level)], feature_level=level)
 
-    def __init__(self, driver):
+
+class ManualQuorum:
+    """One node that leads; entries wait for `commit`. With a `level`, its first entry founds the cluster at it."""
+
+    def __init__(self, driver, level):
+        self.level = level
+        self.proposed = {}
         self.driver = driver
         self.is_leader = False
         self.leader_id = None
@@ -86,7 +95,7 @@ class ManualQuorum:
     def lead(self):
         """Win an election and commit the quorum's own first entry, which the driver does not see."""
         self.term += 1
-        self.log.append(None)
+        self.log.append((self.term, founding(self.level)) if self.level and not self.log else None)
         self.commit()
         self.is_leader, self.leader_id = True, 0
         self.driver.on_leadership(Leadership(term=self.term, leader_id=0, is_leader=True))
@@ -102,7 +111,8 @@ class ManualQuorum:
         if self.refuse is not None:
             raise self.refuse
         self.log.append((self.term, payload))
-        return len(self.log), asyncio.get_running_loop().create_future()
+        self.proposed[len(self.log)] = future = asyncio.get_running_loop().create_future()
+        return len(self.log), future
 
     def commit(self):
         entries = [
@@ -114,6 +124,9 @@ class ManualQuorum:
         if entries:
             for _ in self.driver.on_committed(entries) or ():
                 pass
+        while self.proposed:
+            index, future = self.proposed.popitem()
+            future.set_result(index)
 
     def entries(self):
         """The controller's entries by index."""
@@ -124,7 +137,7 @@ class ManualQuorum:
 
 
 class World:
-    def __init__(self, **options):
+    def __init__(self, *, level=FEATURE_LEVEL_MAX, **options):
         self.clock = SteppedClock()
         self.prober = Prober()
         self.driver = ControllerDriver(
@@ -134,7 +147,7 @@ class World:
             random=Random(1),
             **{"config": ControllerConfig(cluster_id="c"), **options},
         )
-        self.quorum = ManualQuorum(self.driver)
+        self.quorum = ManualQuorum(self.driver, level)
 
     def register(self, broker_id=1, incarnation=b"i"):
         return self.driver.submit_nowait(
@@ -157,11 +170,6 @@ class World:
         feed = self.driver.open_session(self.beat(broker_id, future.result().broker_epoch), metadata_term=0)
         self.quorum.commit()
         return feed
-
-    def join_knowing(self, broker_id, feature_level_max):
-        """As `join`, of a program that knows feature levels."""
-        feed = self.join(broker_id)
-        self.driver.heartbeat(feed, self.beat(broker_id, feed.broker_epoch, feature_level_max=feature_level_max))
 
     def beat(self, broker_id, broker_epoch, **options):
         return Heartbeat(

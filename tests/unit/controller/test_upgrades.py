@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from support.core.controller_bench import CLUSTER_ID, Bench
 
-from logcluster.core.controller.requests import CreateTopics, NewTopic, RegisterBroker, UpgradeCluster
+from logcluster.core.controller.requests import RegisterBroker, UpgradeCluster
 from logcluster.core.controller.upgrades import VOTER_SILENCE_MS_MAX, Voters
-from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord
-from logcluster.model.errors import InconsistentClusterId, InvalidRequest, UnsupportedVersion
+from logcluster.core.metadata.image import EMPTY
+from logcluster.core.metadata.records import FeatureLevelRecord
+from logcluster.model.errors import InvalidRequest, UnsupportedVersion
 
-ALL_KNOW = {0: 2, 1: 2, 2: 2}
+ALL_KNOW = {0: 5, 1: 5, 2: 5}
 
 
 def bench_of(*levels, **options):
     """One broker for each level, connected, knowing that level at most."""
-    bench = Bench(len(levels), feature_level_max=2, **options)
+    bench = Bench(len(levels), image=replace(EMPTY, feature_level=4), feature_level_max=5, **options)
     for broker_id, level in enumerate(levels):
         bench.beat(broker_id, feature_level_max=level)
     return bench
@@ -29,94 +32,56 @@ def raise_if_due(bench, voters):
 
 
 def test_the_level_rises_once_every_broker_and_every_voter_knows_it():
-    bench = bench_of(2, 1, 2)
-    assert raise_if_due(bench, ALL_KNOW) == 1
-    bench.beat(1, feature_level_max=2)
-    assert raise_if_due(bench, {**ALL_KNOW, 2: 1}) == 1
-    assert raise_if_due(bench, {**ALL_KNOW, 9: 1}) == 1
-    assert raise_if_due(bench, ALL_KNOW) == 2
-    assert bench.log[-1][1] == (FeatureLevelRecord(feature_level=2),)
+    bench = bench_of(5, 4, 5)
+    assert raise_if_due(bench, ALL_KNOW) == 4
+    bench.beat(1, feature_level_max=5)
+    assert raise_if_due(bench, {**ALL_KNOW, 2: 4}) == 4
+    assert raise_if_due(bench, {**ALL_KNOW, 9: 4}) == 4
+    assert raise_if_due(bench, ALL_KNOW) == 5
+    assert bench.log[-1][1] == (FeatureLevelRecord(feature_level=5),)
     assert bench.controller.upgrade_due(ALL_KNOW) is None
 
 
-def test_the_clusters_own_topics_get_what_older_nodes_did_not_understand():
-    bench = bench_of(2, 1, 2)
-    own = {"retention.ms": "-1"}
-    compacted = {**own, "cleanup.policy": "compact", "delete.retention.ms": "3600000"}
-    bench.do(CreateTopics(topics=(NewTopic(name="__timers", assignments=((0,),), config=own),), by_cluster=True))
-    bench.topic("mine")
-    assert bench.image.topic_by_name("__timers").config == own
-    bench.beat(1, feature_level_max=2)
-    assert raise_if_due(bench, ALL_KNOW) == 2
-    assert bench.image.topic_by_name("__timers").config == compacted
-    assert "cleanup.policy" not in bench.image.topic_by_name("mine").config
-    bench.do(CreateTopics(topics=(NewTopic(name="__queue_state", assignments=((0,),), config=own),), by_cluster=True))
-    assert bench.image.topic_by_name("__queue_state").config == compacted
-
-
-def bench_at_level_1_with_an_internal_topic():
-    bench = Bench(1, feature_level_max=3)
-    bench.beat(0, feature_level_max=1)
-    bench.do(CreateTopics(topics=(NewTopic(name="__timers", assignments=((0,),)),), by_cluster=True))
-    return bench
-
-
-def test_an_upgrade_that_skips_a_level_writes_the_settings_of_that_level():
-    bench = bench_at_level_1_with_an_internal_topic()
-    bench.beat(0, feature_level_max=3)
-    assert raise_if_due(bench, {0: 3}) == 3
-    assert bench.image.topic_by_name("__timers").config["cleanup.policy"] == "compact"
-
-
-def test_a_later_upgrade_keeps_what_an_operator_set_on_internal_topics():
-    bench = bench_at_level_1_with_an_internal_topic()
-    bench.beat(0, feature_level_max=3)
-    assert raise_if_due(bench, {0: 2}) == 2
-    bench.do_records([ConfigRecord(topic="__timers", key="delete.retention.ms", value="86400000")])
-    assert raise_if_due(bench, {0: 3}) == 3
-    assert bench.image.topic_by_name("__timers").config["delete.retention.ms"] == "86400000"
-
-
 def test_nobody_is_left_behind_who_is_away():
-    bench = bench_of(2, 2, 2)
-    assert raise_if_due(bench, {**ALL_KNOW, 1: None}) == 1
+    bench = bench_of(5, 5, 5)
+    assert raise_if_due(bench, {**ALL_KNOW, 1: None}) == 4
     bench.crash(2)
-    assert raise_if_due(bench, ALL_KNOW) == 1
+    assert raise_if_due(bench, ALL_KNOW) == 4
     bench.register(2, incarnation=b"b")
-    assert raise_if_due(bench, ALL_KNOW) == 1, "registered, but not heard yet: which program is it?"
-    bench.beat(2, feature_level_max=2)
-    assert raise_if_due(bench, ALL_KNOW) == 2
+    assert raise_if_due(bench, ALL_KNOW) == 4, "registered, but not heard yet: which program is it?"
+    bench.beat(2, feature_level_max=5)
+    assert raise_if_due(bench, ALL_KNOW) == 5
 
 
 def test_the_level_never_exceeds_what_the_active_controller_knows():
-    bench = bench_of(3, 3, 3)
-    assert raise_if_due(bench, {0: 3, 1: 3, 2: 3}) == 2
+    bench = bench_of(6, 6, 6)
+    assert raise_if_due(bench, {0: 6, 1: 6, 2: 6}) == 5
 
 
 def test_by_hand_means_by_hand():
-    bench = bench_of(2, 2, 2, auto_upgrade=False)
-    assert raise_if_due(bench, ALL_KNOW) == 1
+    bench = bench_of(5, 5, 5, auto_upgrade=False)
+    assert raise_if_due(bench, ALL_KNOW) == 4
     told = bench.do(UpgradeCluster(voters=ALL_KNOW, validate_only=True))
-    assert (told.feature_level, told.feature_level_next, told.hindrance) == (1, 2, "")
-    assert bench.image.feature_level == 1
+    assert (told.feature_level, told.feature_level_next, told.hindrance) == (4, 5, "")
+    assert bench.image.feature_level == 4
     bench.do(UpgradeCluster(voters=ALL_KNOW))
-    assert bench.image.feature_level == 2
+    assert bench.image.feature_level == 5
     again = bench.do(UpgradeCluster(voters=ALL_KNOW))
-    assert (again.feature_level, again.feature_level_next, again.hindrance) == (2, 2, "")
+    assert (again.feature_level, again.feature_level_next, again.hindrance) == (5, 5, "")
 
 
 def test_who_stands_in_the_way_is_named():
-    bench = bench_of(2, 1, 2, auto_upgrade=False)
-    voters = {0: 2, 1: 1, 7: None}
+    bench = bench_of(5, 4, 5, auto_upgrade=False)
+    voters = {0: 5, 1: 4, 7: None}
     with pytest.raises(InvalidRequest, match=r"older version is running on node 1; .* version of node 7") as caught:
         bench.do(UpgradeCluster(voters=voters))
     assert caught.value.definite
     told = bench.do(UpgradeCluster(voters=voters, validate_only=True))
     assert told.hindrance == caught.value.message
     assert [(node.node_id, node.is_broker, node.is_voter, node.feature_level_max) for node in told.nodes] == [
-        (0, True, True, 2),
-        (1, True, True, 1),
-        (2, True, False, 2),
+        (0, True, True, 5),
+        (1, True, True, 4),
+        (2, True, False, 5),
         (7, False, True, None),
     ]
 
@@ -135,26 +100,24 @@ def registration(broker_id, level):
     )
 
 
-@pytest.mark.parametrize(("level", "error"), [(1, InconsistentClusterId), (2, UnsupportedVersion)])
-def test_a_program_that_is_too_old_is_refused_and_changes_nothing(level, error):
-    """Programs of the first release end for no other refusal than that of another cluster."""
-    bench = bench_of(3, 3)
-    bench.do_records([FeatureLevelRecord(feature_level=3)])
+def test_a_broker_that_is_too_old_is_refused_and_changes_nothing():
+    bench = bench_of(5, 5)
+    bench.do_records([FeatureLevelRecord(feature_level=5)])
     before = bench.image
-    with pytest.raises(error, match=f"too old .* feature level {level}, .* is at level 3") as caught:
-        bench.do(registration(1, level))
+    with pytest.raises(UnsupportedVersion, match=r"too old .* feature level 4, .* is at level 5") as caught:
+        bench.do(registration(1, 4))
     assert "the version that the other nodes run" in caught.value.hint
     assert bench.image is before
     assert bench.controller.sessions.is_live(1, now_ms=bench.now_ms)
 
 
 def test_before_the_level_rises_an_old_program_may_come_back():
-    bench = bench_of(2, 1)
+    bench = bench_of(5, 4)
     bench.crash(0)
-    bench.do(registration(0, 1))
-    bench.beat(0, feature_level_max=1)
+    bench.do(registration(0, 4))
+    bench.beat(0, feature_level_max=4)
     assert bench.image.brokers[0].is_active
-    assert raise_if_due(bench, ALL_KNOW) == 1
+    assert raise_if_due(bench, ALL_KNOW) == 4
 
 
 def test_a_silent_voter_counts_as_away():

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from chaos.releases import for_release
 from logcluster.config import load
 from logcluster.devcluster.cluster import NodeProcesses
 from logcluster.devcluster.layout import (
@@ -135,9 +134,9 @@ def test_the_nodes_know_one_another_by_a_secret_that_stays(tmp_path):
     assert not any(tmp_path.iterdir())
 
 
-def test_a_release_that_knows_no_secret_is_told_of_none(tmp_path):
+def test_a_setting_of_none_removes_the_secret(tmp_path):
     (plan,) = plan_nodes(tmp_path, dev_ports(7070, 1))
-    write_configs([plan], cluster_id="c", settings=for_release({"log": {"level": "debug"}}))
+    write_configs([plan], cluster_id="c", settings={"log": {"level": "debug"}, "security": {"secret_file": None}})
     written = tomllib.loads(plan.config_path.read_text())
     assert "security" not in written
     assert written["log"] == {"level": "debug"}

@@ -194,5 +194,5 @@ def test_metadata_from_before_tiering_is_made_fit_for_the_adopted_records() -> N
     key = TopicIdPartition(ORDERS, 2)
     image = plan(node(0, log(9), last_index=9), more=compacted, stored={key: StoredLog(FOUND)}).image
     topic = image.topics[ORDERS]
-    assert (image.feature_level, len(topic.partitions), image.remote_log(key)) == (3, 3, FOUND)
+    assert (image.feature_level, len(topic.partitions), image.remote_log(key)) == (4, 3, FOUND)
     assert topic.config == {"cleanup.policy": "delete", "retention.bytes": "-1", "retention.ms": "-1"}

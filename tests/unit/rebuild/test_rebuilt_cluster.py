@@ -133,9 +133,8 @@ def separate_controllers(monkeypatch):
     monkeypatch.setattr(SimulatedNode, "_config", config)
 
 
-@pytest.mark.parametrize("feature_level", [1, 3])
-def test_one_of_three_combined_nodes_restores_the_cluster(feature_level: int) -> None:
-    cluster = Cluster(feature_level_max=feature_level)
+def test_one_of_three_combined_nodes_restores_the_cluster() -> None:
+    cluster = Cluster()
 
     async def script() -> None:
         await cluster.start(0, 1, 2)
@@ -307,7 +306,6 @@ def test_a_stale_survivor_loses_no_tiered_record() -> None:
 
     async def script() -> None:
         await cluster.start(0, 1, 2, 3, 4)
-        await cluster.until(lambda: cluster.nodes[3].node.loader.image.feature_level >= 3, "the upgrade")
         async with cluster.connect() as client:
             await client.admin.create_topic("stale", assignments=[[3, 4]], config=tiered)
             await client.admin.create_topic("later", assignments=[[4, 3]])

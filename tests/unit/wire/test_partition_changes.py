@@ -7,12 +7,11 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from logcluster.core.metadata.feature_levels import JOINT_CHANGES_LEVEL
 from logcluster.core.metadata.records import MetadataRecord, NoOpRecord, PartitionChangeRecord
 from logcluster.model.errors import CorruptLog
 from logcluster.model.ids import TopicId
 from logcluster.wire.gen.logcluster.internal.v1 import records_pb2
-from logcluster.wire.records import PIECE_RECORDS, decode_batch, decode_batch_pieces, encode_batch
+from logcluster.wire.records import PIECE_RECORDS, decode_batch, decode_batch_pieces, encode_batch, record_to_pb
 
 members = st.lists(st.integers(0, 2**31 - 1), max_size=4, unique=True).map(tuple)
 numbers = st.integers(0, 2**31 - 1)
@@ -49,16 +48,17 @@ def test_what_is_read_is_what_was_written(records: list[MetadataRecord], feature
     assert [record for piece in pieces for record in piece] == records
 
 
-def test_nodes_of_the_first_release_get_a_record_for_each_change() -> None:
-    records = [change(partition) for partition in range(3)]
-    assert kinds(encode_batch(records, feature_level=JOINT_CHANGES_LEVEL - 1)) == ["partition_change"] * 3
-    assert kinds(encode_batch(records, feature_level=JOINT_CHANGES_LEVEL)) == ["partition_changes"]
+def test_a_record_for_each_change_is_read_as_the_first_release_wrote_it() -> None:
+    records = tuple(change(partition) for partition in range(3))
+    payload = records_pb2.MetadataBatch(version=1, records=map(record_to_pb, records)).SerializeToString()
+    assert kinds(payload) == ["partition_change"] * 3
+    assert decode_batch(payload) == records
 
 
 def test_a_change_that_needs_more_fields_has_a_record_of_its_own() -> None:
     for more in ({"leader_id": None}, {"recovering": True}, {"eligible_leader_replicas": (4,)}):
         records = [change(0), change(1), change(2, **more), change(3)]
-        payload = encode_batch(records, feature_level=JOINT_CHANGES_LEVEL)
+        payload = encode_batch(records)
         assert kinds(payload) == ["partition_changes", "partition_change", "partition_changes"]
         assert decode_batch(payload) == tuple(records)
 

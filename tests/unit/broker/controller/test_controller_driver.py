@@ -15,8 +15,8 @@ from logcluster.broker.raft.ports import CommittedEntry
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.controller.requests import CreateTopics, DrainBroker, Heartbeat, NewTopic
 from logcluster.core.controller.rights_requests import CreateUser
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.core.metadata.records import FeatureLevelRecord, PartitionChangeRecord
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
+from logcluster.core.metadata.records import ClusterRecord, FeatureLevelRecord, PartitionChangeRecord
 from logcluster.core.raft.messages import Snapshot, Voter
 from logcluster.model.errors import (
     Disconnected,
@@ -125,7 +125,7 @@ async def test_a_feed_sends_what_is_committed_and_then_only_news():
     heartbeat = Heartbeat(broker_id=1, broker_epoch=broker_epoch, metadata_offset=0)
     feed = world.driver.open_session(heartbeat, metadata_term=0)
     update = await feed.next_update()
-    assert [entry.index for entry in update.entries] == [2, 3]
+    assert [entry.index for entry in update.entries] == [1, 2, 3]
     assert not update.is_fenced
     pending = asyncio.ensure_future(feed.next_update())
     await settle()
@@ -332,47 +332,36 @@ async def test_a_leader_whose_proposal_was_refused_reigns_again():
 
 
 async def test_the_feature_level_rises_by_itself_when_all_voters_have_told_theirs():
-    world = World()
+    world = World(level=FEATURE_LEVEL_MIN)
     world.quorum.voters = (Voter(0, b"0" * 16), Voter(1, b"1" * 16))
     world.quorum.lead()
-    world.join_knowing(1, 2)
+    world.join()
     async with world.driver:
         await settle()
         await world.clock.advance(TICK_INTERVAL_MS)
         world.quorum.commit()
-        assert world.driver.committed.feature_level == 1, "voter 1 has not said anything yet"
-        world.driver.voter_answered(1, 2)
+        assert world.driver.committed.feature_level == FEATURE_LEVEL_MIN, "voter 1 has not said anything yet"
+        world.driver.voter_answered(1, FEATURE_LEVEL_MAX)
         await world.clock.advance(TICK_INTERVAL_MS)
         world.quorum.commit()
-        assert world.driver.committed.feature_level == 2
-        assert MetadataBatch.FromString(world.quorum.log[-1][1]).version == 2
+        assert world.driver.committed.feature_level == FEATURE_LEVEL_MAX
+        assert MetadataBatch.FromString(world.quorum.log[-1][1]).version == FEATURE_LEVEL_MAX
 
 
 async def test_the_first_user_is_refused_for_what_a_voter_says():
     world = World()
     world.quorum.voters = (Voter(0, b"0" * 16), Voter(5, b"5" * 16))
     world.quorum.lead()
-    world.join_knowing(1, 2)
+    world.join()
     async with world.driver:
         await settle()
-        world.driver.voter_answered(5, 2, True)
+        world.driver.voter_answered(5, FEATURE_LEVEL_MAX, True)
         await world.clock.advance(TICK_INTERVAL_MS)
         world.quorum.commit()
         for demands_proof, named in ((True, "node 1"), (False, "nodes 1, 5")):
-            world.driver.voter_answered(5, 2, demands_proof)
+            world.driver.voter_answered(5, FEATURE_LEVEL_MAX, demands_proof)
             with pytest.raises(InvalidRequest, match=rf"disabled on {named}\n"):
                 await world.driver.create_user(CreateUser(name="root"))
-
-
-async def test_a_topic_gets_the_defaults_of_the_level_that_everybody_knows_by_then():
-    world = World()
-    world.quorum.lead()
-    world.join_knowing(1, 2)
-    world.driver.submit_nowait(create())
-    world.quorum.commit()
-    raised, created = (MetadataBatch.FromString(payload) for _, payload in world.quorum.log[-2:])
-    assert [record.WhichOneof("record") for record in raised.records] == ["feature_level"]
-    assert created.records[0].WhichOneof("record") == "topic"
 
 
 async def test_metadata_above_its_level_stop_a_node():
@@ -382,25 +371,72 @@ async def test_metadata_above_its_level_stop_a_node():
         World().driver.on_committed([CommittedEntry(index=1, term=1, payload=payload)])
 
 
-async def test_a_raise_that_the_quorum_refuses_is_tried_again_and_holds_up_nobody():
-    world = World()
+async def test_a_raise_that_the_quorum_refuses_is_tried_again():
+    world = World(level=FEATURE_LEVEL_MIN)
     world.quorum.lead()
-    world.join_knowing(1, 2)
+    world.join()
     world.quorum.refuse = Overloaded("not now")
-    with pytest.raises(NotController):
-        world.driver.submit_nowait(create())
     async with world.driver:
         await settle()
         for _ in range(2):
             await world.clock.advance(TICK_INTERVAL_MS)
-        assert world.driver.committed.feature_level == 1
+        assert world.driver.committed.feature_level == FEATURE_LEVEL_MIN
         world.quorum.refuse = None
         await world.clock.advance(TICK_INTERVAL_MS)
-        feed = world.driver.open_session(world.beat(1, 2, feature_level_max=2), metadata_term=0)
+        world.driver.open_session(world.beat(1, 2), metadata_term=0)
         await world.clock.advance(TICK_INTERVAL_MS)
         world.quorum.commit()
-        assert feed.broker_epoch == 2
-        assert world.driver.committed.feature_level == 2
+        assert world.driver.committed.feature_level == FEATURE_LEVEL_MAX
+
+
+@pytest.mark.parametrize(("auto_upgrade", "level"), [(True, FEATURE_LEVEL_MAX), (False, FEATURE_LEVEL_MIN)])
+async def test_a_new_cluster_has_its_level_before_the_controller_is_active(auto_upgrade, level):
+    world = World(level=None, config=ControllerConfig(cluster_id="c", auto_upgrade=auto_upgrade))
+    world.quorum.lead()
+    await settle()
+    with pytest.raises(NotController):
+        world.register()
+    world.quorum.commit()
+    await settle()
+    assert (world.driver.is_active, world.driver.committed.feature_level) == (True, level)
+
+
+def world_of_an_older_release(**options):
+    world = World(level=None, **options)
+    world.quorum.log.append((0, encode_batch([ClusterRecord(cluster_id="c")], feature_level=1)))
+    world.quorum.voters = (Voter(0, b"0" * 16), Voter(1, b"1" * 16))
+    return world
+
+
+async def test_a_migration_that_the_quorum_refuses_is_tried_again_without_waiting_for_absent_nodes():
+    world = world_of_an_older_release()
+    world.quorum.refuse = Overloaded("not now")
+    async with world.driver:
+        world.quorum.lead()
+        await settle()
+        await world.clock.advance(TICK_INTERVAL_MS)
+        assert not world.driver.is_active
+        world.quorum.refuse = None
+        for _ in range(3):
+            await world.clock.advance(TICK_INTERVAL_MS)
+        assert (world.driver.is_active, len(world.quorum.proposed)) == (False, 1)
+        world.quorum.commit()
+        await settle()
+        assert (world.driver.is_active, world.driver.committed.feature_level) == (True, FEATURE_LEVEL_MIN)
+
+
+async def test_an_older_node_stops_the_leader_before_it_migrates():
+    async def check(_image):
+        raise UnsupportedVersion("node 1 is older")
+
+    faults = []
+    world = world_of_an_older_release(on_fault=lambda _name, error: faults.append(error.message))
+    world.driver.check_no_older_node = check
+    async with world.driver:
+        world.quorum.lead()
+        await settle()
+        await world.clock.advance(TICK_INTERVAL_MS)
+        assert (faults, world.quorum.proposed, world.driver.is_active) == (["node 1 is older"], {}, False)
 
 
 def many(partitions, name="t"):
@@ -421,7 +457,7 @@ async def test_a_large_change_is_committed_step_by_step_and_answered_at_its_end(
     world = World(config=ControllerConfig(cluster_id="c", changes_per_entry_max=4))
     world.quorum.lead()
     for broker_id in (1, 2):
-        world.join_knowing(broker_id, 2)
+        world.join(broker_id)
     world.driver.submit_nowait(many(10))
     world.quorum.commit()
     answer = world.driver.submit_nowait(DrainBroker(broker_id=1, drain=True))
@@ -435,7 +471,7 @@ async def test_a_large_change_does_not_run_far_ahead_of_its_commits():
     world = World(config=ControllerConfig(cluster_id="c", changes_per_entry_max=1))
     world.quorum.lead()
     for broker_id in (1, 2):
-        world.join_knowing(broker_id, 2)
+        world.join(broker_id)
     creation = asyncio.ensure_future(world.driver.submit(many(60)))
     await settle()
     world.quorum.commit()
@@ -455,7 +491,7 @@ async def test_a_large_change_that_loses_its_controller_has_an_unknown_outcome()
     world = World(config=ControllerConfig(cluster_id="c", changes_per_entry_max=2))
     world.quorum.lead()
     for broker_id in (1, 2):
-        world.join_knowing(broker_id, 2)
+        world.join(broker_id)
     world.driver.submit_nowait(many(10))
     world.quorum.commit()
     answer = world.driver.submit_nowait(DrainBroker(broker_id=1, drain=True))

@@ -79,7 +79,7 @@ async def cluster():
     world = World()
     world.quorum.lead()
     for broker_id in (1, 2, 3):
-        world.join_knowing(broker_id, 2)
+        world.join(broker_id)
     return world
 
 
@@ -160,7 +160,7 @@ async def test_a_large_snapshot_is_written_in_many_turns_while_entries_come(work
     world = World(snapshot_interval_entries=8)
     world.quorum.lead()
     for broker_id in (1, 2, 3):
-        world.join_knowing(broker_id, 2)
+        world.join(broker_id)
     async with work.by_turns():
         await finish(world, asyncio.ensure_future(world.driver.submit(topic(PARTITIONS))))
         epoch = world.driver.committed.brokers[1].broker_epoch

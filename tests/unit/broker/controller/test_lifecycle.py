@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from logcluster.broker.metadata.loader import RECORDS_PER_TURN, MetadataLoader
 from logcluster.broker.metadata.session import BrokerIdentity, BrokerLifecycle
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.core.metadata.image import MetadataDraft
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
+from logcluster.core.metadata.image import EMPTY, MetadataDraft
 from logcluster.core.metadata.records import (
     BrokerChangeRecord,
     ClusterRecord,
+    FeatureLevelRecord,
     PartitionRecord,
     RegisterBrokerRecord,
     TopicRecord,
@@ -141,6 +143,7 @@ REGISTERED = RegisterBrokerRecord(
     lane_port=2,
     http_port=3,
 )
+FOUNDED = FeatureLevelRecord(feature_level=FEATURE_LEVEL_MAX)
 
 
 def entry(index, *records):
@@ -229,7 +232,7 @@ async def test_a_restarted_broker_becomes_active_once_it_has_applied_the_log():
         offsets.append(request.metadata_offset)
         if request.metadata_offset < 8:
             return pb.BrokerSessionResponse(
-                entries=[entry(7, ClusterRecord(cluster_id="c")), entry(8, REGISTERED)], is_fenced=True
+                entries=[entry(7, FOUNDED, ClusterRecord(cluster_id="c")), entry(8, REGISTERED)], is_fenced=True
             )
         return pb.BrokerSessionResponse(
             entries=[entry(9, BrokerChangeRecord(broker_id=1, broker_epoch=8, fenced=False))], is_fenced=False
@@ -333,7 +336,7 @@ async def test_the_loader_skips_what_it_has_and_tells_all_followers_in_order():
 
     loader, early, late = MetadataLoader(), Follower(), Follower()
     loader.subscribe(early)
-    loader.apply_entries([entry(3, REGISTERED)])
+    loader.apply_entries([entry(3, FOUNDED, REGISTERED)])
     loader.subscribe(late)
     loader.apply_entries([entry(2, ClusterRecord(cluster_id="x")), entry(3, REGISTERED)])
     loader.apply_entries([entry(4, ClusterRecord(cluster_id="c")), entry(6, ClusterRecord(cluster_id="c"))])
@@ -413,7 +416,7 @@ async def test_metadata_are_applied_a_bounded_number_of_records_in_a_turn(monkey
         for index in range(partitions)
     ]
     entries = [
-        entry(8, REGISTERED, TopicRecord(name="large", topic_id=topic_id), *created),
+        entry(8, FOUNDED, REGISTERED, TopicRecord(name="large", topic_id=topic_id), *created),
         *(
             entry(9 + number, TopicRecord(name=f"t{number}", topic_id=TopicId(b"%16d" % number)))
             for number in range(900)
@@ -441,3 +444,25 @@ async def test_metadata_are_applied_a_bounded_number_of_records_in_a_turn(monkey
     assert seen[: partitions // (RECORDS_PER_TURN + PIECE_RECORDS)] == [0] * (
         partitions // (RECORDS_PER_TURN + PIECE_RECORDS)
     ), "a topic appears when it is complete"
+
+
+def test_metadata_of_an_older_level_is_published_only_once_it_is_migrated():
+    loader, seen = MetadataLoader(), []
+    loader.subscribe(SimpleNamespace(on_metadata=lambda image, delta: seen.append((image.offset, delta))))
+    loader.apply_entries([entry(1, ClusterRecord(cluster_id="c"), REGISTERED)])
+    loader.apply_entries([entry(2, FeatureLevelRecord(feature_level=FEATURE_LEVEL_MIN - 1))])
+    assert (seen, loader.image.is_loaded) == ([], False)
+    loader.apply_entries([entry(1, REGISTERED), entry(3, FeatureLevelRecord(feature_level=FEATURE_LEVEL_MIN))])
+    assert seen == [(3, loader.image.delta_since(EMPTY))]
+    assert list(loader.image.brokers) == [1]
+
+
+async def test_a_broker_that_an_older_controller_has_registered_ends():
+    world = World()
+    world.client.outcomes = [8]
+    entries = [entry(7, ClusterRecord(cluster_id="c")), entry(8, REGISTERED)]
+    world.client.script = lambda request: pb.BrokerSessionResponse(entries=entries, is_fenced=True)
+    async with world.lifecycle:
+        await world.ended.wait()
+    assert "running at feature level 1" in world.fatal[0].message
+    assert not world.loader.image.is_loaded

@@ -24,7 +24,7 @@ async def written_log():
     world = World()
     world.quorum.lead()
     for broker_id in (1, 2, 3):
-        world.join_knowing(broker_id, FEATURE_LEVEL_MAX)
+        world.join(broker_id)
     topic = NewTopic(name="large", partitions=500, replication_factor=2)
     futures = [asyncio.ensure_future(world.driver.submit(CreateTopics(topics=(topic,))))]
     for number in range(5):

@@ -1,0 +1,49 @@
+"""Finds running nodes of releases that this version cannot work with. A release runs beside its predecessor only."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+import grpc
+
+from logcluster.broker.metadata.controller_client import Channels
+from logcluster.model.errors import UnsupportedVersion
+from logcluster.model.ids import Endpoint
+from logcluster.runtime.scope import TaskScope
+from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb, controller_pb2_grpc
+
+PROBE_TIMEOUT_MS: Final = 1_000
+UPGRADE_HINT: Final = (
+    "stop all nodes, install this version on each, and then start them; a rolling upgrade works only from 0.14.0, "
+    "after `logcluster cluster upgrade`"
+)
+
+
+async def older_nodes(
+    channels: Channels, endpoints: Iterable[Endpoint], *, cluster_id: str, node_id: int
+) -> list[pb.ProbeResponse]:
+    """Probe on behalf of `node_id`, and return the responses of the nodes that run a release before 0.14.0.
+
+    They are the ones that do not answer a report with their own. Their version is no guide, because the first two
+    releases read it from whichever distribution is installed.
+    """
+    request = pb.ProbeRequest(cluster_id=cluster_id, report=pb.NodeReport(node_id=node_id))
+    async with TaskScope("older-nodes") as scope:
+        probes = [scope.spawn(_probe(channels, endpoint, request), name=str(endpoint)) for endpoint in endpoints]
+        responses = [await probe for probe in probes]
+    return [response for response in responses if response is not None and not response.HasField("report")]
+
+
+def refusal(older: pb.ProbeResponse) -> UnsupportedVersion:
+    """Return the error with which this node stops because of an older one."""
+    message = f"node {older.node_id} is running a release before 0.14.0, and this version cannot run beside it"
+    return UnsupportedVersion(message, hint=UPGRADE_HINT)
+
+
+async def _probe(channels: Channels, endpoint: Endpoint, request: pb.ProbeRequest) -> pb.ProbeResponse | None:
+    stub: controller_pb2_grpc.NodeServiceAsyncStub = controller_pb2_grpc.NodeServiceStub(channels.channel(endpoint))
+    try:
+        return await stub.Probe(request, timeout=PROBE_TIMEOUT_MS / 1000)
+    except grpc.aio.AioRpcError:
+        return None
