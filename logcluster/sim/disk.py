@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from logcluster.sim.clock import EPOCH_MS
+from logcluster.storage.checkpoints import FILE_NAME_LENGTH_MAX
 from logcluster.storage.filesystem import Data
 
 SECTOR_SIZE_BYTES = 512
@@ -119,6 +120,9 @@ class _DirectoryNode:
 
     def change(self, names: dict[str, _Node | None]) -> None:
         """Apply one atomic change: each name gets a node, or (None) is removed."""
+        for name in names:
+            if len(name) > FILE_NAME_LENGTH_MAX:
+                raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG), name)
         _rename(self.volatile, names)
         self.pending.append(names)
 

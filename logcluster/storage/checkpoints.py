@@ -35,7 +35,7 @@ TORN_FILE: Final = "torn"
 TEMPORARY_SUFFIX: Final = ".tmp"
 ABBREVIATION_MARK: Final = "~"
 """No topic name has this character; see `long_names`."""
-_FILE_NAME_LENGTH_MAX: Final = 255
+FILE_NAME_LENGTH_MAX: Final = 255
 _ABBREVIATED_END_LENGTH: Final = 100
 _DIRECTORY_NAME: Final = re.compile(r"([a-zA-Z0-9._~-]+)-(0|[1-9][0-9]*)\.([0-9a-f]{32})")
 
@@ -45,7 +45,7 @@ _HEADER_SIZE_BYTES: Final = len(_MAGIC) + 8 + 1
 
 def fitted_name(name: str) -> str:
     """Cut the middle out of a name that is too long for a file. The end, with partition and topic ID, is kept."""
-    if len(name) <= _FILE_NAME_LENGTH_MAX:
+    if len(name) <= FILE_NAME_LENGTH_MAX:
         return name
     return name[:_ABBREVIATED_END_LENGTH] + ABBREVIATION_MARK + name[-_ABBREVIATED_END_LENGTH:]
 

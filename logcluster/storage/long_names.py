@@ -15,7 +15,7 @@ from logcluster.model.ids import TopicPartition
 from logcluster.storage.checkpoints import ABBREVIATION_MARK, PartitionMetadata
 from logcluster.storage.filesystem import Filesystem, join
 
-_NAME_SUFFIX: Final = ".topic"
+NAME_SUFFIX: Final = ".topic"
 
 
 def is_abbreviated(metadata: PartitionMetadata) -> bool:
@@ -26,7 +26,7 @@ def is_abbreviated(metadata: PartitionMetadata) -> bool:
 def note_topic_name(filesystem: Filesystem, directory: str, metadata: PartitionMetadata) -> None:
     """Store the topic's name in a new directory, if the directory's own name is abbreviated."""
     if ABBREVIATION_MARK in metadata.directory_name:
-        path = join(directory, metadata.topic_partition.topic + _NAME_SUFFIX)
+        path = join(directory, metadata.topic_partition.topic + NAME_SUFFIX)
         with closing(filesystem.open(path, create=True)) as file:
             file.sync()
         filesystem.sync_dir(directory)
@@ -35,8 +35,8 @@ def note_topic_name(filesystem: Filesystem, directory: str, metadata: PartitionM
 def with_topic_name(metadata: PartitionMetadata, file_names: Iterable[str]) -> PartitionMetadata:
     """Complete an abbreviated name from the directory's files. It stays abbreviated if they do not have it."""
     for name in file_names:
-        if name.endswith(_NAME_SUFFIX):
-            partition = TopicPartition(name.removesuffix(_NAME_SUFFIX), metadata.topic_partition.partition)
+        if name.endswith(NAME_SUFFIX):
+            partition = TopicPartition(name.removesuffix(NAME_SUFFIX), metadata.topic_partition.partition)
             return replace(metadata, topic_partition=partition)
     return metadata
 

@@ -137,6 +137,20 @@ def test_names_are_listed_sorted_and_renamed_over_each_other(place: Place) -> No
     assert filesystem.list(root) == []
 
 
+def test_a_name_has_at_most_255_bytes(place: Place) -> None:
+    filesystem, root = place
+    longest = f"{root}/{'x' * 255}"
+    filesystem.make_dir(longest)
+    for work in (
+        lambda: filesystem.make_dir(f"{longest}x"),
+        lambda: filesystem.open(f"{longest}x", create=True),
+        lambda: filesystem.rename(longest, f"{longest}x"),
+    ):
+        with pytest.raises(OSError, match="too long"):
+            work()
+    assert filesystem.list(root) == ["x" * 255]
+
+
 def test_rename_stays_in_its_directory(place: Place) -> None:
     filesystem, root = place
     filesystem.make_dir(f"{root}/d")

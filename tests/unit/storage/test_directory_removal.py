@@ -3,10 +3,11 @@
 import pytest
 
 from logcluster.model.ids import TopicPartition
+from logcluster.sim.awkward_names import AWKWARD_NAMES
 from tests.unit.storage.conftest import KEY, TOPIC_ID, make_batch
 
 ID = TOPIC_ID.hex()
-NAMES = ["user.deleted", "shop.deleted-items", "amqp.deleted-users", "journal.deleted", f"a-0.{ID}.deleted"]
+every_name = pytest.mark.parametrize("topic", AWKWARD_NAMES, ids=lambda name: f"{name[:20]}-{len(name)}-{name[-9:]}")
 
 
 def write(storage, topic):
@@ -22,7 +23,7 @@ def directories(storage):
     return [name for name in storage.disk.list(storage.root) if storage.disk.is_dir(f"{storage.root}/{name}")]
 
 
-@pytest.mark.parametrize("topic", NAMES)
+@every_name
 def test_a_log_is_kept_until_it_is_deleted(storage, topic):
     write(storage, topic)
     storage.disk.capacity_bytes = 1 << 20  # a start that is short of space also looks into the logs
@@ -34,7 +35,7 @@ def test_a_log_is_kept_until_it_is_deleted(storage, topic):
     assert directories(storage) == []
 
 
-@pytest.mark.parametrize("topic", NAMES)
+@every_name
 def test_a_start_removes_a_deleted_log_and_keeps_a_quarantined_one(storage, topic):
     log = write(storage, topic)
     storage.disk.open(log.directory + "/quarantined.json", create=True).close()
