@@ -25,6 +25,8 @@ from logcluster.storage.producer_snapshots import SNAPSHOT_SUFFIX
 from logcluster.storage.segment import DELETED_SUFFIX, INDEX_SUFFIX, LOG_SUFFIX
 from logcluster.storage.set_aside import DELETED_MARK, QUARANTINED_MARK
 
+AWKWARD_NAMES_SHARE: Final = 0.5
+"""The share of simulator runs that use these names."""
 _PARTITION_AND_ID: Final = f"-0.{'ab' * 16}"
 """What follows the topic in the name of a log's directory."""
 _FILE_SUFFIXES: Final = (DELETED_SUFFIX, TEMPORARY_SUFFIX, LOG_SUFFIX, INDEX_SUFFIX, SNAPSHOT_SUFFIX, NAME_SUFFIX)

@@ -27,6 +27,7 @@ from logcluster.model import probes
 from logcluster.runtime.clock import perf_counter_ns
 from logcluster.sim import ablations
 from logcluster.sim.ablations.profiles import PROFILES, draw_profile_plan
+from logcluster.sim.awkward_names import AWKWARD_NAMES_SHARE, draw_names
 from logcluster.sim.backup.amqp import AmqpMessages
 from logcluster.sim.backup.mqtt import MqttMessages
 from logcluster.sim.backup.records import TopicRecords
@@ -405,6 +406,9 @@ def _draw_workload(options: RunOptions, world: World) -> WorkloadOptions:
         share = world.stream("workload-options/quotas").random()
         if share < QUOTAS_SHARE:
             drawn = replace(drawn, admin=replace(drawn.admin, actions={**drawn.admin.actions, "alter_quotas": 3}))
+    # An ablation keeps the plain names, with which its known seed was found.
+    if options.ablation is None and (rng := world.stream("workload-options/names")).random() < AWKWARD_NAMES_SHARE:
+        drawn = drawn.with_names(draw_names(rng))
     return drawn
 
 

@@ -9,7 +9,12 @@ from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.model.routing.entries import NamedQueue
+from logcluster.sim import run
 from logcluster.sim.awkward_names import AWKWARD_NAMES
+from logcluster.sim.faults.kinds import FaultKind
+from logcluster.sim.faults.plan import Fault, Plan
+from logcluster.sim.run import RunOptions, run_seed
+from logcluster.storage import set_aside
 
 QUEUES = [NamedQueue(name=name, virtual_host=host) for name in AWKWARD_NAMES[::4] for host in ("/", name)]
 
@@ -149,3 +154,13 @@ def test_tiered_topics_survive_a_restart_and_the_deletion_of_their_neighbors():
             assert await values_of(cluster.client, name) == records(name)
 
     play_tiered(script)
+
+
+def test_a_seed_finds_a_start_that_takes_a_topic_for_a_deleted_one(monkeypatch):
+    monkeypatch.setattr(run, "AWKWARD_NAMES_SHARE", 1)
+    monkeypatch.setattr(run, "draw_names", lambda _: AWKWARD_NAMES)
+    plan = Plan((Fault(600, FaultKind.SHUTDOWN, ("all",), duration_ms=100),), duration_ms=1_000)
+    options = RunOptions(seed=1, plan=plan, duration_ms=plan.duration_ms)
+    assert run_seed(options).findings == ()
+    monkeypatch.setattr(set_aside, "is_deleted", lambda name: set_aside.DELETED_MARK in name)
+    assert run_seed(options).findings[0].name == "restart-lost-records"

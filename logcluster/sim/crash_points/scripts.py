@@ -26,7 +26,7 @@ _PRODUCER: Final = ProducerOptions(
     name="producer-0", records_per_s=80, burst_records_max=3, sizes="mixed", renew_after_sends=8
 )
 _IDLE: Final = WorkloadOptions(topics=(), producers=(), consumers=())
-_QUIET: Final = replace(_IDLE, topics=(_TOPIC,))
+_QUIET: Final = replace(_IDLE, topics=(replace(_TOPIC, is_read_by_group=True),))
 _BUSY: Final = replace(_QUIET, producers=(_PRODUCER,))
 _LIGHT: Final = replace(_QUIET, producers=(replace(_PRODUCER, sizes="small", records_per_s=50),))
 _TRANSACTIONS: Final = TransactionOptions(

@@ -88,9 +88,8 @@ class TieringAdmin(AdministeringActor):
         self._on_deleted = on_deleted
 
     async def _create_topic(self, client: Client) -> None:
-        if self._created_count < self._options.topics_max:
-            self._created_count += 1
-            options = trimmed_topic(self.rng, f"{self.name}-topic-{self._created_count}", brokers=self._brokers)
+        if (name := next(self._unused_names, None)) is not None:
+            options = trimmed_topic(self.rng, name, brokers=self._brokers)
             with suppress(LogClusterError):  # the history has the error
                 await create_topic(client, self._voice, self.ledger.add_topic(options))
 

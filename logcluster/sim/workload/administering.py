@@ -90,7 +90,10 @@ class AdministeringActor(Actor):
         super().__init__(world, ledger, rng, options.name)
         self._options = options
         self._brokers = brokers
-        self._created_count = 0
+        self._topic_names = options.topic_names or tuple(
+            f"{options.name}-topic-{number + 1}" for number in range(options.topics_max)
+        )
+        self._unused_names = iter(self._topic_names)
         self.sets_quotas = True
         self.is_setting_quota = False
         self.quota_keys: dict[QuotaKey, dict[str, None]] = {}
@@ -124,12 +127,10 @@ class AdministeringActor(Actor):
     # -- what it does ---------------------------------------------------------------------------------------------
 
     async def _create_topic(self, client: Client) -> None:
-        if self._created_count >= self._options.topics_max:
+        name = next(self._unused_names, None)
+        if name is None:
             return
-        self._created_count += 1
-        options = TopicOptions.draw(
-            self.rng, f"{self.name}-topic-{self._created_count}", brokers=self._brokers, is_strict=False
-        )
+        options = TopicOptions.draw(self.rng, name, brokers=self._brokers, is_strict=False)
         try:
             await create_topic(client, self._voice, self.ledger.add_topic(options))
         except LogClusterError:
@@ -137,7 +138,7 @@ class AdministeringActor(Actor):
 
     async def _delete_topic(self, client: Client) -> None:
         """One of those that came during the run; the run's own stay."""
-        topics = [topic for topic in self.ledger.usable_topics() if topic.name.startswith(self.name)]
+        topics = [topic for topic in self.ledger.usable_topics() if topic.name in self._topic_names]
         if topics:
             topic = self.rng.choice(topics)
             topic.is_deleted = True

@@ -62,7 +62,7 @@ class GroupActor(Actor):
         if not topics or not self._may_take_part():
             await process.clock.sleep_ms(100)
             return
-        chosen: dict[str, Any] = {"pattern": "topic-.*"} if options.by_pattern else {}
+        chosen: dict[str, Any] = {"pattern": options.pattern} if options.by_pattern else {}
         if options.instance_id:
             chosen["instance_id"] = options.instance_id
         consumer = client.consumer(

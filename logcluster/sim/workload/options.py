@@ -9,8 +9,11 @@ strongest guarantees are always tested.
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping
+import re
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
+from itertools import islice
 from typing import Any, Final, Literal
 
 import msgspec
@@ -40,6 +43,7 @@ class TopicOptions:
     Args:
         is_durable: acknowledged records are on the disks of `min_isr` replicas. False with `flush.mode=async`.
         is_trimmed: its oldest records may be deleted, by retention or on request.
+        is_read_by_group: the run's groups subscribe to it.
         config: topic settings under Kafka's names.
     """
 
@@ -49,17 +53,13 @@ class TopicOptions:
     min_isr: int = 2
     is_durable: bool = True
     is_trimmed: bool = False
+    is_read_by_group: bool = False
     config: dict[str, str]
 
     @property
     def has_retention(self) -> bool:
         """Its beginning is deleted by time or size, which nobody announces."""
         return "retention.ms" in self.config or "retention.bytes" in self.config
-
-    @property
-    def is_read_by_group(self) -> bool:
-        """Topics of the beginning are; those that the admin process makes are not."""
-        return self.name.startswith("topic-")
 
     @classmethod
     def draw(cls, rng: random.Random, name: str, *, brokers: int, is_strict: bool) -> TopicOptions:
@@ -198,7 +198,7 @@ class GroupMemberOptions:
     """The options of one process that is a member of the run's group.
 
     Args:
-        by_pattern: subscribe with a regular expression instead of topic names.
+        by_pattern: subscribe with the regular expression `pattern` instead of topic names.
         instance_id: the id of a static member, or empty for a dynamic one.
         reads_max: the number of rounds after which it leaves and rejoins.
         handling_ms_max: the maximum time that it spends processing the records of a round.
@@ -209,6 +209,7 @@ class GroupMemberOptions:
 
     name: str
     by_pattern: bool = False
+    pattern: str = "topic-.*"
     instance_id: str = ""
     assignor: Literal["uniform", "range"] = "uniform"
     auto_commit_interval_ms: int = 200
@@ -255,6 +256,7 @@ class AdminOptions:
         interval_ms: the average time between two calls.
         actions: the actions and their weights; see `administering`.
         topics_max: how many topics it may add to the run.
+        topic_names: the names of those topics; they are numbered if it is empty.
         partitions_max: the number of partitions up to which a topic may grow.
     """
 
@@ -262,6 +264,7 @@ class AdminOptions:
     interval_ms: int = 600
     actions: dict[str, int]
     topics_max: int = 2
+    topic_names: tuple[str, ...] = ()
     partitions_max: int = 5
 
     @classmethod
@@ -455,7 +458,8 @@ class WorkloadOptions:
     crash_probability: float = 0.0
     restart_delay_ms_max: int = 500
     members: tuple[GroupMemberOptions, ...] = ()
-    """Of the one group of the run."""
+    group: str = "group-0"
+    """The group of the `members`."""
     pause_probability: float = 0.0
     crowd_delay_ms: int | None = None
     transactions: TransactionOptions | None = None
@@ -472,7 +476,8 @@ class WorkloadOptions:
             topics += [self.transactions.source, self.transactions.target]
         elif self.kafka is not None and self.kafka.transfers:
             config = {**self.topics[0].config, **PAYMENTS_CONFIG}
-            topics += [replace(self.topics[0], name=name, partitions=2, config=config) for name in (PAYMENTS, RECEIPTS)]
+            template = replace(self.topics[0], partitions=2, is_read_by_group=False, config=config)
+            topics += [replace(template, name=name) for name in (PAYMENTS, RECEIPTS)]
         return tuple(topics)
 
     @property
@@ -487,7 +492,9 @@ class WorkloadOptions:
         """Draw everything; `brokers` bounds the replication factors."""
         topic_count = rng.choice([1, 1, 2, 2, 3])
         topics = tuple(
-            TopicOptions.draw(rng, f"topic-{index}", brokers=brokers, is_strict=index == 0)
+            replace(
+                TopicOptions.draw(rng, f"topic-{index}", brokers=brokers, is_strict=index == 0), is_read_by_group=True
+            )
             for index in range(topic_count)
         )
         producer_count = rng.choice([1, 2, 2, 3])
@@ -537,6 +544,37 @@ class WorkloadOptions:
         """Return these options with a queue on one of the topics that have the strongest guarantees."""
         topics = [self.topics[0].name] if self.transactions is None else [self.transactions.source.name]
         return replace(self, queue=QueueOptions.draw(rng, topics=(self.topics[0].name, *topics)))
+
+    def with_names(self, names: Sequence[str]) -> WorkloadOptions:
+        """Return these options with other names for the topics, the groups and the transactional IDs."""
+        unused = iter(names)
+        new_names: dict[str, str] = defaultdict(lambda: next(unused))
+
+        def renamed(topic: TopicOptions) -> TopicOptions:
+            return replace(topic, name=new_names[topic.name])
+
+        topics, admin, transactions, queue = tuple(map(renamed, self.topics)), self.admin, self.transactions, self.queue
+        if admin is not None:
+            admin = replace(admin, topic_names=tuple(islice(unused, admin.topics_max)))
+        if transactions is not None:
+            source, target = renamed(transactions.source), renamed(transactions.target)
+            transfers = tuple(
+                replace(one, transactional_id=new_names[one.transactional_id]) for one in transactions.transfers
+            )
+            transactions = replace(transactions, source=source, target=target, transfers=transfers)
+        if queue is not None:
+            queue = replace(queue, topic=new_names[queue.topic], group=next(unused))
+        pattern = "|".join(re.escape(topic.name) for topic in topics if topic.is_read_by_group)
+        members = tuple(replace(member, pattern=pattern) for member in self.members)
+        return replace(
+            self,
+            topics=topics,
+            admin=admin,
+            transactions=transactions,
+            queue=queue,
+            members=members,
+            group=next(unused),
+        )
 
     def to_dict(self) -> dict[str, Any]:
         """As JSON values."""

@@ -59,6 +59,7 @@ class QueueOptions:
     """
 
     topic: str
+    group: str = "queue-0"
     is_ordered: bool
     workers: tuple[QueueWorkerOptions, ...]
     config: dict[str, str]

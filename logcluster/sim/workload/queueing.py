@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from logcluster.sim.process import Process
     from logcluster.sim.world import World
 
-QUEUE_GROUP: Final = "queue-0"
 POLL_MS: Final = 200
 HURRIED_RECORDS_MAX: Final = 500
 RELEASE_DELAYS_MS: Final = (None, None, 0, 50, 700)
@@ -65,15 +64,19 @@ class QueueActor(Actor):
         """Nothing fails any more, and nobody idles."""
 
     def begin(self) -> None:
-        self._job_recorder = JobRecorder(self.voice(), QUEUE_GROUP, is_ordered=self._book.options.is_ordered)
+        self._job_recorder = JobRecorder(
+            self.voice(), self._book.options.group, is_ordered=self._book.options.is_ordered
+        )
 
     async def work(self, client: Client, process: Process) -> None:
         book = self._book
         if not book.is_configured:
-            await client.admin.alter_group_config(QUEUE_GROUP, book.options.config)
+            await client.admin.alter_group_config(book.options.group, book.options.config)
             book.is_configured = True
         ordered: Literal["key"] | None = "key" if book.options.is_ordered else None
-        queue = client.queue(book.options.topic, group=QUEUE_GROUP, ordered=ordered, prefetch=self._options.prefetch)
+        queue = client.queue(
+            book.options.topic, group=book.options.group, ordered=ordered, prefetch=self._options.prefetch
+        )
         queue._options = replace(queue._options, max_wait_ms=POLL_MS)
         async with queue:
             try:
@@ -117,12 +120,13 @@ class QueueActor(Actor):
 class DeadLetterActor(Actor):
     """Reads the dead letters of the queue, once."""
 
-    def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str) -> None:
+    def __init__(self, world: World, ledger: Ledger, rng: random.Random, name: str, group: str) -> None:
         super().__init__(world, ledger, rng, name)
+        self._group = group
         self.letters: list[DeadLetter] = []
 
     async def work(self, client: Client, process: Process) -> None:
-        self.letters = [letter async for letter in client.dead_letters.read(QUEUE_GROUP)]
+        self.letters = [letter async for letter in client.dead_letters.read(self._group)]
         self.is_stopping = True
 
 
@@ -179,14 +183,16 @@ class QueueEnd:
             if self._options.is_dropping:
                 ended += [[offset, "dropped", 0] for offset in sorted(self._queues.ended(queue.name))]
             value[state.key] = {"end": queue.core.read_offset, "left": _unfinished(queue.core), "ended": ended}
-        mark = voice.invoke("queue_state", {}, group=QUEUE_GROUP, failure_count_limit=self._options.failure_count_limit)
+        mark = voice.invoke(
+            "queue_state", {}, group=self._options.group, failure_count_limit=self._options.failure_count_limit
+        )
         voice.ok(mark, value)
 
     def _leader_of(self, partition: int) -> QueuePartitionDriver | None:
         """The queue at the newest leader."""
         nodes = [machine.node for machine in self._world.nodes.values() if machine.node is not None]
         components = [node.components.find(QueuesComponent) for node in nodes]
-        groups = [component.host.awake(QUEUE_GROUP) for component in components if component is not None]
+        groups = [component.host.awake(self._options.group) for component in components if component is not None]
         found = [
             queue
             for group in groups

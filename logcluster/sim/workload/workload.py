@@ -59,7 +59,6 @@ SUPERVISE_INTERVAL_MS: Final = 100
 WAIT_INTERVAL_MS: Final = 20
 DRAIN_CLIENT_AGE_MS_MAX: Final = 10_000
 PREPARE_TIMEOUT_MS: Final = 15_000
-GROUP: Final = "group-0"
 KAFKA_GROUP: Final = "group-1"
 CROWD: Final = "crowd-0"
 ECHO: Final = "echo-0"
@@ -131,7 +130,7 @@ class Workload:
         self._is_calm = False
         """Nobody is killed any more."""
         self._pauses = Pauses(self._stream("workload/pauses"), options.pause_probability * SUPERVISE_INTERVAL_MS / 1000)
-        self._group_ledger = GroupLedger(GROUP, self.ledger)
+        self._group_ledger = GroupLedger(options.group, self.ledger)
         self._kafka_group_ledger = GroupLedger(KAFKA_GROUP, self.ledger)
         turn_ms, is_shared = (options.kafka.turn_ms, bool(options.kafka.own_members)) if options.kafka else (1, False)
         self._turns = GroupTurns(lambda: world.now_ms, turn_ms, is_shared=is_shared)
@@ -499,7 +498,8 @@ class Workload:
             while end.left() and self.world.now_ms < deadline_ms:
                 end.retry_late()
                 await self.world.sleep_ms(WAIT_INTERVAL_MS)
-            reader = DeadLetterActor(self.world, self.ledger, self._stream("workload/letters"), "letters")
+            rng = self._stream("workload/letters")
+            reader = DeadLetterActor(self.world, self.ledger, rng, "letters", self.options.queue.group)
             reader.start()
             await self._wait(reader, timeout_ms)
             reader.kill("the time limit for reading dead letters expired")

@@ -17,7 +17,7 @@ from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.options import TopicOptions
 from logcluster.sim.world import World, WorldOptions
 
-TOPIC = TopicOptions(name="topic-0", partitions=3, config={"segment.ms": "100"})
+TOPIC = TopicOptions(name="topic-0", partitions=3, is_read_by_group=True, config={"segment.ms": "100"})
 PRODUCER = KafkaProducerOptions(name="kafka-producer-0", interval_ms=40)
 MEMBERS = tuple(KafkaMemberOptions(name=f"kafka-member-{number}", session_timeout_ms=1_000) for number in range(2))
 
@@ -104,7 +104,9 @@ def test_a_member_resets_its_offset_in_a_topic_that_has_lost_records(monkeypatch
         monkeypatch.setattr(ledger, "usable_keys", lambda: keys)  # the other logs stay shorter than the offsets
         await world.sleep_ms(5_000)
 
-    lazy = TopicOptions(name="topic-1", partitions=3, is_durable=False, config={"flush.mode": "async"})
+    lazy = TopicOptions(
+        name="topic-1", partitions=3, is_read_by_group=True, is_durable=False, config={"flush.mode": "async"}
+    )
     workload = run(KafkaOptions(producers=(PRODUCER,), members=MEMBERS[:1]), then=lose_power, topics=(TOPIC, lazy))
     assert workload.findings == []
 

@@ -23,7 +23,7 @@ from logcluster.sim.world import World, WorldOptions
 
 pytestmark = pytest.mark.medium
 
-TOPIC = TopicOptions(name="topic-0", partitions=1, config={"segment.ms": "100"})
+TOPIC = TopicOptions(name="topic-0", partitions=1, is_read_by_group=True, config={"segment.ms": "100"})
 TRANSFER = KafkaTransferOptions(name="kafka-transfer-0", transactional_id="kafka-0", interval_ms=20)
 RIVAL = replace(TRANSFER, name="kafka-transfer-1")
 CONSUMER = KafkaConsumerOptions(name="kafka-consumer-0", is_committed_only=True, max_wait_ms=30, idle_ms_max=20)
