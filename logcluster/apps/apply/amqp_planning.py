@@ -12,7 +12,7 @@ from logcluster.apps.routing.comparison import compare
 from logcluster.apps.routing.entries import CatalogEntry, EntryKey, declarable, ends_of, entries_of, key_of
 from logcluster.apps.routing.export import exchange_fields, policy_fields, queue_fields
 from logcluster.core.catalog.queue_topics import topic_settings
-from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES, is_fixed_key
+from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES, is_fixed_key, is_named_queue_topic
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
     Binding,
@@ -52,7 +52,7 @@ _DEFAULTS: Final = {
 
 def is_queue_topic(name: str, state: State) -> bool:
     """Whether a topic belongs to an AMQP queue or a cloud queue. The settings tell if the listing lacks the queue."""
-    is_marked = name.startswith(NAMED_QUEUE_PREFIXES) and state.topic_configs.get(name, {}).get("queue.group") == name
+    is_marked = is_named_queue_topic(name, state.topic_configs.get(name, {}))
     return is_marked or name in state.amqp_topics or is_holding_topic(name)
 
 

@@ -22,8 +22,8 @@ from logcluster.apps.backup.state.settings import read_topic_defaults
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
-from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
-from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, TTL_START_KEY
+from logcluster.core.metadata.named_queues import is_named_queue_topic
+from logcluster.core.metadata.topic_config import TTL_START_KEY
 from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, overrides_of_copy
 from logcluster.model.errors import (
     BackupRefused,
@@ -77,7 +77,7 @@ class Target:
 
     @property
     def is_named_queue(self) -> bool:
-        return self.name.startswith(NAMED_QUEUE_PREFIXES) and self.source.config.get(QUEUE_GROUP_KEY) == self.name
+        return is_named_queue_topic(self.name, self.source.config)
 
 
 class Targets:

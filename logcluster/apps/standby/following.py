@@ -21,6 +21,7 @@ from logcluster.apps.standby.topics import survey
 from logcluster.apps.standby.values import FollowOptions, Problem, ProblemKind, Status
 from logcluster.apps.standby.way_back import first_links
 from logcluster.client.client import Client
+from logcluster.core.metadata.standby_topics import PROMOTION_MARKS
 from logcluster.model import errors
 from logcluster.model.errors import InvalidRequest, LogClusterError, StandbyDiverged, StandbyFenced, StandbyRefused
 from logcluster.runtime.scope import TaskScope
@@ -91,6 +92,11 @@ async def follow(
             hint="the global --bootstrap or --profile names the standby, and --source the primary",
         )
     newest = await read_head(client)
+    if newest is None and source_id.endswith(PROMOTION_MARKS):
+        raise StandbyRefused(
+            f"cluster {source_id!r} cannot be followed, because a promotion marks topics with the end of that ID",
+            hint=f"restore a backup into a cluster whose `cluster.id` ends in none of {', '.join(PROMOTION_MARKS)}",
+        )
     is_demoted = bool(patterns) or await _is_demoted(client, newest, source_id)
     is_first = newest is None or newest.stage == "promoted"
     links = await first_links(client, source, source_id, chosen) if is_first else {}

@@ -11,7 +11,7 @@ from logcluster.apps.backup.selection import matches
 from logcluster.apps.standby.head import Head, Link
 from logcluster.apps.standby.tracks import OWN_TOPIC, diverged, vanished
 from logcluster.apps.standby.values import FollowOptions
-from logcluster.core.metadata.standby_topics import STALE
+from logcluster.core.metadata.standby_topics import PROMOTION_MARKS, STALE
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.model.errors import StandbyRefused
 
@@ -101,9 +101,10 @@ def plan_topics(
             links.pop(name, None)
     problems: dict[str, str] = {}
     recopied: dict[str, str] = {}
+    own_sources = {own_id + mark for mark in ("", *PROMOTION_MARKS)}
     for topic in topics:
         name = topic.name
-        if topic.standby_source.startswith(own_id) and not (name in head.links and head.links[name].source_id):
+        if topic.standby_source in own_sources and not (name in head.links and head.links[name].source_id):
             raise StandbyRefused(
                 f"the source is a standby of this cluster: its topic {name!r} is a copy",
                 hint="the global --bootstrap or --profile names the standby, and --source the primary; to reverse "

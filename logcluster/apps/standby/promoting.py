@@ -31,13 +31,13 @@ from logcluster.apps.standby.losses import find_losses
 from logcluster.apps.standby.plans import Existing, followed_topics
 from logcluster.apps.standby.selected_state import copy_queue_settings, mqtt_sections, without_other_prepared
 from logcluster.apps.standby.source import Source
-from logcluster.apps.standby.status import DEMOTED, PROMOTING, UNSEALED, demoted_topics
+from logcluster.apps.standby.status import DEMOTED, demoted_topics
 from logcluster.apps.standby.topics import alter_topic, delete_topics, survey
 from logcluster.apps.standby.values import Promotion
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.connections import call
-from logcluster.core.metadata.standby_topics import STALE, read_only_error
+from logcluster.core.metadata.standby_topics import PROMOTING, PROMOTION_MARKS, STALE, UNSEALED, read_only_error
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY, STANDBY_SOURCE_KEY
 from logcluster.model.errors import BackupRefused, LogClusterError, StandbyFenced, StandbyRefused
 from logcluster.model.ids import TopicId
@@ -166,7 +166,7 @@ async def _recheck_source(client: Client, journal: Journal, source: Source) -> N
             "applications have written to this cluster, and run `logcluster standby follow` here with "
             "`--once --recopy '*'`; then promote again",
         )
-    fences = {head.source_id + suffix for suffix in (PROMOTING, UNSEALED, STALE)}
+    fences = {head.source_id + suffix for suffix in PROMOTION_MARKS}
     topics = await survey(client)
 
     async def unfence(name: str) -> None:

@@ -11,7 +11,7 @@ from logcluster.apps.standby.plans import Existing
 from logcluster.apps.standby.values import FollowOptions
 from logcluster.client.client import Client
 from logcluster.core.coordinators.transactions.records import PreparedRecord
-from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
+from logcluster.core.metadata.named_queues import is_named_queue_topic
 from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.ids import TopicId
 from logcluster.wire.queue_records import QueueRecordCodec
@@ -57,7 +57,8 @@ async def copy_queue_settings(client: Client, read_section: ReadSection, topics:
     topic_ids = {TopicId(bytes.fromhex(text)) for name, text in cut["topics"].items() if name in topics}
     groups = await groups_in(read_records(read_section, sections.QUEUES, QueueRecordCodec()), topic_ids)
     groups |= {topic.config[QUEUE_GROUP_KEY] for topic in topics.values() if topic.config.get(QUEUE_GROUP_KEY)}
-    groups -= {name for name in topics if name.startswith(NAMED_QUEUE_PREFIXES)}  # their definitions have the settings
+    # The definitions of named queues have their settings.
+    groups -= {name for name, topic in topics.items() if is_named_queue_topic(name, topic.config)}
     settings, warnings = group_settings(records), []
     for group in sorted(groups):
         entries = await client.admin.describe_group_config(group)

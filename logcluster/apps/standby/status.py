@@ -10,13 +10,9 @@ from logcluster.apps.standby.plans import Existing
 from logcluster.apps.standby.topics import survey
 from logcluster.apps.standby.values import Problem, Status
 from logcluster.client.client import Client
-from logcluster.core.metadata.standby_topics import STALE
+from logcluster.core.metadata.standby_topics import PROMOTION_MARKS
 from logcluster.model.errors import TopicAuthorizationFailed
 
-PROMOTING: Final = ".promoting"
-"""Appended to `standby.source`, which fences the appends and imports of every follower."""
-UNSEALED: Final = ".unsealed"
-"""The same for a topic that is not in the sealed cut, whose state is left as it is."""
 DEMOTED: Final = Problem(
     kind="follower_stopped",
     message="this cluster was demoted: its topics are read-only, and it does not follow the new primary yet",
@@ -51,5 +47,5 @@ async def demoted_topics(client: Client, head: Head | None) -> dict[str, Existin
     return {
         name: topic
         for name, topic in (await survey(client)).items()
-        if topic.standby_source and not topic.standby_source.endswith((PROMOTING, UNSEALED, STALE))
+        if topic.standby_source and not topic.standby_source.endswith(PROMOTION_MARKS)
     }

@@ -19,7 +19,7 @@ from logcluster.cli.values import settings_map
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import TopicAuthorizationFailed
 from logcluster.model.internal_topics import SCHEMAS_TOPIC, SCHEMAS_TOPIC_WARNING
-from logcluster.model.routing.entries import RESOURCE_PREFIXES
+from logcluster.model.routing.entries import is_resource_name
 from logcluster.model.routing.holding import (
     is_holding_topic,
 )
@@ -224,7 +224,7 @@ async def delete(
         note(f"warning: {SCHEMAS_TOPIC_WARNING}")
     if is_holding_topic(name):
         note("warning: deleting the topic of a delayed-message exchange also deletes the exchange and its bindings")
-    elif name.startswith(RESOURCE_PREFIXES):
+    elif is_resource_name(name):
         note("warning: deleting the topic of an AMQP queue also deletes the queue and its bindings")
     if name.startswith(TOPIC_PREFIX):
         note("warning: deleting the topic of an SQS or MNS queue also deletes the queue")

@@ -10,7 +10,7 @@ from logcluster.core.amqp.dead_letters import death_of, revived
 from logcluster.core.cloud.moves import shown_id
 from logcluster.core.cloud.records import redriven
 from logcluster.model.cloud.queues import FIFO_SUFFIX, TOPIC_PREFIX
-from logcluster.model.routing.entries import RESOURCE_PREFIXES, sibling_resource_name
+from logcluster.model.routing.entries import is_resource_name, sibling_resource_name
 from logcluster.model.routing.messages import Message
 from logcluster.record.dead_letters import (
     REDRIVE_COUNT_HEADER,
@@ -29,14 +29,14 @@ def history_of(record: ConsumerRecord) -> LetterHistory:
     if (history := read_history(record.headers)) is not None:
         return history
     origin = reason = ""
-    if record.topic.startswith(RESOURCE_PREFIXES) and (death := death_of(_message(record))) is not None:
+    if is_resource_name(record.topic) and (death := death_of(_message(record))) is not None:
         origin, reason = sibling_resource_name(record.topic, death.queue), _REASONS.get(death.reason, death.reason)
     return LetterHistory(origin, 0, UNKNOWN_OFFSET, 0, origin, reason, "", 0, 0, 0, record.timestamp_ms)
 
 
 def key_of(record: ConsumerRecord) -> bytes | None:
     """Return the key with which any dead letter was published. A dead-letter exchange may have replaced it."""
-    if record.topic.startswith(RESOURCE_PREFIXES) and (death := death_of(_message(record))) is not None:
+    if is_resource_name(record.topic) and (death := death_of(_message(record))) is not None:
         return death.routing_key.encode()
     return record.key
 
@@ -59,7 +59,7 @@ def copy_of(record: ConsumerRecord, destination: str) -> Message:
 
 def route_of(record: ConsumerRecord, destination: str) -> str | None:
     """Return the name in ACLs of the exchange or queue to which the copy of an AMQP message claims to be published."""
-    if not destination.startswith(RESOURCE_PREFIXES) or "." not in destination or read_history(record.headers):
+    if not is_resource_name(destination) or read_history(record.headers):
         return None
     death = death_of(_message(record))
     if death is None or (not death.exchange and death.routing_key == death.queue):

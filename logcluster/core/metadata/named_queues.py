@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -20,19 +20,24 @@ from logcluster.model.errors import (
 )
 from logcluster.model.internal_topics import CATALOG_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
 from logcluster.model.queues import QueuePolicy
-from logcluster.model.routing.entries import RESOURCE_PREFIXES
+from logcluster.model.routing.entries import RESOURCE_PREFIXES, is_resource_name
 
 NAMED_QUEUE_PREFIXES: Final = (*RESOURCE_PREFIXES, TOPIC_PREFIX)
 _FIXED_KEY_PREFIXES: Final = ("queue.", "cleanup.policy", "max.message.bytes")
 _FREE_KEYS: Final = frozenset({"queue.paused", "queue.delete.finished", "queue.record.lock.duration.ms"})
 
 
+def is_named_queue_topic(name: str, config: Mapping[str, str]) -> bool:
+    """Whether a topic belongs to a named queue. Its name is no proof, because an ordinary topic may have it too."""
+    return name.startswith(NAMED_QUEUE_PREFIXES) and config.get(QUEUE_GROUP_KEY) == name
+
+
 def is_named_queue(image: MetadataImage, name: str) -> bool:
     """Whether the topic and the group of this name have the settings of a named queue, and are not being restored."""
-    topic = image.topic_by_name(name) if name.startswith(NAMED_QUEUE_PREFIXES) else None
+    topic = image.topic_by_name(name)
     return (
         topic is not None
-        and topic.config.get(QUEUE_GROUP_KEY) == name
+        and is_named_queue_topic(name, topic.config)
         and not topic.config.get("restore.id")
         and image.group_config(name).get("queue.redelivery") == "plain"
     )
@@ -61,7 +66,11 @@ def amqp_standby_source(image: MetadataImage) -> str:
 
     A cluster whose AMQP queues are all its own serves them, even while it follows other topics.
     """
-    queues = [topic for topic in image.topics.values() if topic.name.startswith(RESOURCE_PREFIXES)]
+    queues = [
+        one
+        for one in image.topics.values()
+        if is_resource_name(one.name) and is_named_queue_topic(one.name, one.config)
+    ]
     sources = map(standby_source_of, queues or image.topics.values())
     return max((source for source in sources if not source.endswith(STALE)), default="")
 
@@ -88,7 +97,7 @@ def check_not_standby(image: MetadataImage, name: str) -> None:
 
 
 def _protocol_of(topic: str) -> str:
-    return "amqp" if topic.startswith(RESOURCE_PREFIXES) else "sqs" if topic.startswith(TOPIC_PREFIX) else ""
+    return "amqp" if is_resource_name(topic) else "sqs" if topic.startswith(TOPIC_PREFIX) else ""
 
 
 def policy_of_group(image: MetadataImage, group: str) -> QueuePolicy:

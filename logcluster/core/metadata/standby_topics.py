@@ -13,8 +13,13 @@ from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC, is_internal
 
 PROMOTED_HINT: Final = "the standby may have been promoted; see `logcluster standby status`"
+PROMOTING: Final = ".promoting"
+"""Appended to `standby.source`, which fences the appends and imports of every follower."""
+UNSEALED: Final = ".unsealed"
+"""The same for a topic that is not in the sealed cut, whose state is left as it is."""
 STALE: Final = ".stale"
 """A promotion appends it to the `standby.source` of a copy that is no longer followed, which stays read-only."""
+PROMOTION_MARKS: Final = (PROMOTING, UNSEALED, STALE)
 
 
 def standby_source_of(topic: TopicImage | None) -> str:

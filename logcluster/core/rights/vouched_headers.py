@@ -19,7 +19,7 @@ from logcluster.core.cloud.records import ID_HEADER, SENDER_HEADER
 from logcluster.core.mqtt.messages import CLIENT_ID_HEADER
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.header_names import LETTER_HEADERS, MESSAGE_ID_HEADER
-from logcluster.model.routing.entries import RESOURCE_PREFIXES, sibling_resource_name
+from logcluster.model.routing.entries import is_resource_name, sibling_resource_name
 from logcluster.record.header_filter import HeaderFilter, HeaderList
 
 _ORIGIN_HEADER: Final = LETTER_HEADERS + "topic"
@@ -45,7 +45,7 @@ def header_filter(topic: str, writer: Writer, mqtt_topics: Container[str]) -> He
     found = None
     if topic.startswith(TOPIC_PREFIX):
         found = HeaderFilter(_CLOUD_MARKERS, partial(_for_cloud_queue, writer))
-    elif topic.startswith(RESOURCE_PREFIXES) and "." in topic:
+    elif is_resource_name(topic):
         found = HeaderFilter(_AMQP_MARKERS, partial(_for_amqp_queue, writer, topic))
     if topic in mqtt_topics:
         return HeaderFilter(_MQTT_MARKERS + (found.markers if found else ()), partial(_for_mqtt, found))

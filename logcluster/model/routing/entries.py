@@ -59,6 +59,11 @@ def resource_name(virtual_host: str, name: str) -> str:
     return sibling_resource_name(prefix, name)
 
 
+def is_resource_name(name: str) -> bool:
+    """Whether a name has the form of a `resource_name`. An ordinary topic such as `amqp-events` has only its prefix."""
+    return name.startswith(RESOURCE_PREFIXES) and "." in name
+
+
 def sibling_resource_name(resource: str, name: str) -> str:
     """Return the `resource_name` of a name in the virtual host of another resource."""
     prefix = resource[: resource.index(".") + 1]

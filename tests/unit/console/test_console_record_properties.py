@@ -79,7 +79,8 @@ def test_a_page_shows_the_beginning_of_a_large_table() -> None:
 def test_a_sender_is_marked_outside_its_protocols_topics() -> None:
     for record, name in ((amqp_record(user_id="alice"), "user_id"), (sqs_record(), "sender")):
         assert Shown(name, b"alice", "") in described(record).fields
-        assert Shown(name, b"alice", "not verified") in described(record._replace(topic="orders")).fields
+        for topic in ("orders", "amqp-orders"):
+            assert Shown(name, b"alice", "not verified") in described(record._replace(topic=topic)).fields
 
 
 def test_headers_that_are_not_part_of_the_message_stay_in_view() -> None:

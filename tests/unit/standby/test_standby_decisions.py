@@ -100,3 +100,14 @@ def test_a_diverged_topic_is_dropped_only_on_request(existing):
         plan([TOPIC], existing, recopy=("b",))
     assert plan([TOPIC], existing, recopy=("*",))[:2] == ({"a": "0a"}, {})
     assert plan([TOPIC], OWNED, recopy=("*",)) == Plan({}, HEAD.links, {})
+
+
+@pytest.mark.parametrize("suffix", ["", ".promoting", ".unsealed"])
+def test_only_a_copy_from_this_very_cluster_makes_the_source_its_standby(suffix):
+    def plan_copy_from(cluster_id):
+        topic = replace(TOPIC, name="b", standby_source=cluster_id + suffix)
+        return plan([TOPIC, topic], OWNED)
+
+    assert plan_copy_from("west-2") == plan([TOPIC], OWNED)
+    with pytest.raises(StandbyRefused, match="a standby of this cluster"):
+        plan_copy_from("west")

@@ -25,7 +25,7 @@ from logcluster.core.mqtt.descriptions import RetainedMessage
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.limits import KIB, MIB
-from logcluster.model.routing.entries import RESOURCE_PREFIXES
+from logcluster.model.routing.entries import is_resource_name
 from logcluster.record.needle import Needle
 
 LISTED_HEADERS_BYTES_MAX: Final = 16 * KIB
@@ -140,7 +140,7 @@ def described(shown: Any, stored: ConsumerRecord | None = None) -> Described | N
     if (found := protocol_properties(record)) is None:
         return None
     protocol = found.protocol or ""
-    is_verified = record.topic.startswith(RESOURCE_PREFIXES if protocol == "amqp" else TOPIC_PREFIX)
+    is_verified = is_resource_name(record.topic) if protocol == "amqp" else record.topic.startswith(TOPIC_PREFIX)
     own = () if protocol == "amqp" else found.headers  # AMQP's are inside one header
     others = [
         one for one in shown.headers if one[0] not in own and not one[0].startswith((f"{protocol}.", "logcluster."))
