@@ -205,7 +205,7 @@ ERROR_TEXT: Final = re.compile(
 TEXT_READERS: Final = {
     "api/cloud/sqs/codecs.py": "msgspec",
     "apps/apply/toml_reader.py": "tomllib",
-    "client/legacy.py": "asyncio",
+    "client/handlers.py": "asyncio",
     "codecs/pydantic_codec.py": "pydantic",
     "objects/bucket.py": "obstore",
     "schemas/formats/json_graph.py": "jsonschema-rs",

@@ -15,8 +15,8 @@ from functools import partial
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Final, Generic, Protocol, TypeVar
 
-from logcluster.client import legacy
 from logcluster.client.django_connections import SharedThread, call_and_repair, uses_django
+from logcluster.client.error_text import safe_text
 from logcluster.client.handler_threads import calling_runner, run_handler
 from logcluster.client.misuse import misuse
 from logcluster.client.records import ConsumerRecord
@@ -29,6 +29,7 @@ Record = TypeVar("Record", bound=ConsumerRecord)
 CONCURRENCY_MAX: Final = 10_000
 THREAD_GRACE_MS: Final = 5_000
 """How long `process` waits for handler threads when it ends with an error or is cancelled."""
+_NO_LOOP_TEXTS: Final = ("no running event loop", "There is no current event loop")
 _HINT: Final = "pass a function that takes one record: `def handle(record)` or `async def handle(record)`"
 
 
@@ -125,14 +126,11 @@ class HandlerRunner(Generic[Record]):
         call = self._threads.submit(partial(copy_context().run, run_handler, self, work))
         await self._wait_for(call)
         error = call.exception()
-        if legacy.needs_event_loop(error):
-            if self._has_blocked or legacy.returns_only_none(_underlying(self._function)):
-                error.add_note(
-                    "a plain function runs in a thread, which has no event loop: define the handler with `async def`"
-                )
-                raise misuse(error)
-            is_first, self._is_on_loop = not self._is_on_loop, True
-            return legacy.call_again(self._function, record, is_first=is_first)
+        if type(error) is RuntimeError and safe_text(error).startswith(_NO_LOOP_TEXTS):
+            error.add_note(
+                "a plain function runs in a thread, which has no event loop: define the handler with `async def`"
+            )
+            raise misuse(error)
         result = call.result()
         if inspect.isawaitable(result):
             self._is_on_loop = not self._has_blocked

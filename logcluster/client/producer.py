@@ -222,9 +222,8 @@ class Producer(Generic[Value, Key]):
         Args:
             consumer: A group consumer whose delivered records are committed with the transaction. After an abort, they
                 are delivered again. From then on, the consumer commits only through transactions.
-            prepare: Set this if the transaction will end with `Transaction.prepare`. Its records then stay in the
-                client until that call, and their acknowledgements have offset -1. The client infers it if the `with`
-                block itself calls `prepare`.
+            prepare: Required if the transaction will end with `Transaction.prepare`. Its records then stay in the
+                client until that call, and their acknowledgements have offset -1.
 
         Raises:
             InvalidTransactionState: The producer has no `transactional_id`.

@@ -17,7 +17,6 @@ from logcluster.client.client import Client
 from logcluster.client.futures import RecordFuture
 from logcluster.client.origin import inherited_error
 from logcluster.client.records import RecordAck
-from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import LogClusterError
 from logcluster.sync.loop_thread import thread
 
@@ -141,8 +140,6 @@ class BlockingContext(Blocking):
     """A blocking object that is a context manager."""
 
     def __enter__(self) -> Self:
-        if isinstance(self._target, Transaction):
-            self._target._entered_by(sys._getframe(1))  # the caller's frame is not visible from the loop's thread
         return _enter(self)
 
     def __exit__(

@@ -57,9 +57,8 @@ class BlockingProducer(BlockingContext, Generic[Value, Key], of=_Producer):
         Args:
             consumer: A group consumer whose delivered records are committed with the transaction. After an abort, they
                 are delivered again. From then on, the consumer commits only through transactions.
-            prepare: Set this if the transaction will end with `Transaction.prepare`. Its records then stay in the
-                client until that call, and their acknowledgements have offset -1. The client infers it if the `with`
-                block itself calls `prepare`.
+            prepare: Required if the transaction will end with `Transaction.prepare`. Its records then stay in the
+                client until that call, and their acknowledgements have offset -1.
 
         Raises:
             InvalidTransactionState: The producer has no `transactional_id`.
@@ -372,8 +371,7 @@ class BlockingTransaction(BlockingProducer[Value, Key], of=_Transaction):
     def prepare(self, name: str | None = None) -> str:
         """Store the records durably outside their topics, and end the transaction without a decision.
 
-        Start the transaction with `producer.transaction(prepare=True)`. Otherwise, records that were already sent
-        remain in their topics as aborted copies.
+        The transaction must have been started with `producer.transaction(prepare=True)`.
 
         Any process can then commit or abort with `client.resume(token)`. Until one does, the cluster periodically
         requests a decision from the clients that called `client.check_back(name, ...)`.
@@ -385,8 +383,8 @@ class BlockingTransaction(BlockingProducer[Value, Key], of=_Transaction):
             The token. Store it with the data that determines the decision.
 
         Raises:
-            InvalidTransactionState: The transaction contains consumer offsets, queue acknowledgements, or more than 960
-                KiB of records.
+            InvalidTransactionState: The transaction was started without `prepare=True`, or contains consumer offsets,
+                queue acknowledgements or more than 960 KiB of records.
             TransactionAborted: A record was lost, or the transaction timed out.
             ProducerFenced: Another producer has taken over the transactional id.
             LogClusterError: The call failed. If `definite` is false, the cluster may still check back for it.

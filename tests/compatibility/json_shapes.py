@@ -66,7 +66,7 @@ with logcluster.sync.connect(os.environ["LOGCLUSTER_BOOTSTRAP"]) as client:
     with client.producer(transactional_id="payments") as producer:
         with producer.transaction() as transaction:
             transaction.send("jobs", b"committed")
-        with producer.transaction() as transaction:
+        with producer.transaction(prepare=True) as transaction:
             transaction.send("jobs", b"prepared")
             transaction.prepare("shop")
     while client.admin.queues.describe("workers").partitions[0].archiving_count:

@@ -101,7 +101,7 @@ async def fill_transactions(client: Any) -> None:
             await transaction.send("payments", b"committed later")
     async with client.producer(transactional_id="prepared") as producer:
         for name in ("to-commit", "to-abort"):
-            async with producer.transaction() as transaction:
+            async with producer.transaction(prepare=True) as transaction:
                 await transaction.send("outbox", name.encode())
                 await transaction.prepare(name)
 

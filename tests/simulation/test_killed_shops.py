@@ -81,7 +81,7 @@ class Market:
     async def _place(self, shop: Process, client: Client, producer: Producer, generator: random.Random) -> None:
         self.order_count += 1
         order = b"order %d" % self.order_count
-        async with producer.transaction() as txn:
+        async with producer.transaction(prepare=True) as txn:
             txn.send_nowait("orders", order)
             token = await txn.prepare("shop")
         await shop.clock.sleep_ms(generator.choice((0, 20, 500)))

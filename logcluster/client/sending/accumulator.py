@@ -30,7 +30,7 @@ from bisect import insort
 from collections import deque
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Final
 
 from logcluster.client.sending.batch import Batch
 from logcluster.client.sending.batch_errors import explain_refusal
@@ -45,9 +45,9 @@ from logcluster.model.errors import (
     UnknownProducerId,
 )
 from logcluster.model.invariants import InvariantViolation
-from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX, SEQUENCE_MAX
+from logcluster.model.limits import SEQUENCE_MAX
 from logcluster.model.probes import probe
-from logcluster.record.builder import NO_TOPIC_LIMIT, BatchBuilder
+from logcluster.record.builder import NO_TOPIC_LIMIT
 from logcluster.record.compression import Compression
 
 PRODUCER_EPOCH_MAX: Final = 2**15 - 1
@@ -76,15 +76,6 @@ class AccumulatorOptions:
     """Of records that belong to one transaction, whose identity is set before the first of them."""
 
 
-class WrittenBatch(NamedTuple):
-    """A written or held batch of a transaction. `order` is its position among the batches of its partition."""
-
-    topic: str
-    partition: int
-    order: tuple[int, ...]
-    builder: BatchBuilder
-
-
 class Accumulator:
     """All partitions one producer writes to, and the bytes they hold together."""
 
@@ -102,9 +93,6 @@ class Accumulator:
         """Of a transaction: why nothing of it counts any more."""
         self.failed: list[Batch] = []
         """Batches given up, until the producer has reported them."""
-        self.written: list[WrittenBatch] | None = []
-        """Of a transaction, in case that it is prepared; None: it was too much for that."""
-        self._written_size_bytes = 0
         self._queues: dict[tuple[str, int], PartitionQueue] = {}
         self._retired: list[PartitionQueue] = []
         """Of topics that are gone, with batches in flight."""
@@ -181,14 +169,6 @@ class Accumulator:
         """Let everything go out without waiting for more records."""
         for queue in self._queues.values():
             queue.close_batch()
-
-    def keep(self, batch: Batch) -> None:
-        """Remember the records of a batch that is written, as long as they are few."""
-        self._written_size_bytes += batch.builder.size_bytes
-        if self._written_size_bytes > PREPARED_SIZE_BYTES_MAX:
-            self.written = None
-        elif self.written is not None:
-            self.written.append(WrittenBatch(batch.topic, batch.partition, batch.order, batch.builder))
 
     def finished(self, batch: Batch) -> None:
         """Give back the bytes of a batch that has its outcome."""
@@ -388,8 +368,6 @@ class PartitionQueue:
         """The broker has written `batch`, now or in an attempt before."""
         self.in_flight.remove(batch)
         self._is_known = True
-        if self._is_transactional:
-            self._accumulator.keep(batch)
         batch.succeed(base_offset, log_append_time_ms)
         self._accumulator.finished(batch)
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
 from logcluster.model.errors import InvalidTransactionState
+from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX
 from logcluster.record.builder import BatchBuilder
+
+HeldBatch = tuple[PartitionQueue, BatchBuilder]
 
 
 class HeldBatches:
@@ -12,7 +15,7 @@ class HeldBatches:
 
     def __init__(self, accumulator: Accumulator) -> None:
         self._accumulator = accumulator
-        self._batches: list[tuple[PartitionQueue, BatchBuilder]] = []
+        self._batches: list[HeldBatch] = []
         self._size_bytes = 0
 
     def __bool__(self) -> bool:
@@ -32,7 +35,6 @@ class HeldBatches:
                 return
             batch = queue.pop_pending()
             self._batches.append((queue, batch.builder))
-            accumulator.keep(batch)
             batch.succeed(-1, -1)
             accumulator.finished(batch)
 
@@ -41,6 +43,19 @@ class HeldBatches:
         for queue, _ in self._batches:
             if queue.retired_for is not None:
                 self._accumulator.lose(queue.retired_for)
+
+    def to_prepare(self) -> list[HeldBatch]:
+        """The held batches, in order.
+
+        Raises:
+            InvalidTransactionState: they are larger than the coordinator stores.
+        """
+        if sum(builder.size_bytes for _, builder in self._batches) > PREPARED_SIZE_BYTES_MAX:
+            raise InvalidTransactionState(
+                f"the records of a prepared transaction must not exceed {PREPARED_SIZE_BYTES_MAX >> 10} KiB",
+                hint="store the data elsewhere, and prepare a record that refers to it",
+            )
+        return self._batches
 
     def release(self, now_ms: int) -> list[PartitionQueue]:
         """Queue the held batches for sending, ahead of newer ones; returns their queues."""

@@ -6,30 +6,14 @@ from collections.abc import Sequence
 
 from logcluster.client.context import Context
 from logcluster.client.retry import Doubt
-from logcluster.client.sending.accumulator import WrittenBatch
 from logcluster.client.transactions.coordinator import TransactionCoordinators
-from logcluster.model.errors import InvalidTransactionState
-from logcluster.model.limits import PREPARED_SIZE_BYTES_MAX
+from logcluster.client.transactions.held_batches import HeldBatch
 from logcluster.model.rights import AclOperation
 from logcluster.model.transactions import new_token
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
 
 
-def check_size(written: Sequence[WrittenBatch] | None) -> Sequence[WrittenBatch]:
-    """What a transaction has written, if it can be put aside.
-
-    Raises:
-        InvalidTransactionState: it was more than is kept in mind for that.
-    """
-    if written is None:
-        raise InvalidTransactionState(
-            f"the records of a prepared transaction must not exceed {PREPARED_SIZE_BYTES_MAX >> 10} KiB",
-            hint="store the data elsewhere, and prepare a record that refers to it",
-        )
-    return written
-
-
-async def put_aside(written: Sequence[WrittenBatch], *, name: str, context: Context) -> str:
+async def put_aside(batches: Sequence[HeldBatch], *, name: str, context: Context) -> str:
     """Have the coordinator keep records; returns the token.
 
     Raises:
@@ -38,11 +22,11 @@ async def put_aside(written: Sequence[WrittenBatch], *, name: str, context: Cont
     Cancellation: it may keep them.
     """
     token = new_token(name, context.generator.getrandbits(128))
-    batches = [
-        pb.PreparedBatch(topic=item.topic, partition=item.partition, batch=item.builder.build())
-        for item in sorted(written, key=lambda item: item.order)
+    built = [
+        pb.PreparedBatch(topic=queue.topic, partition=queue.partition, batch=builder.build())
+        for queue, builder in batches
     ]
-    request = pb.PrepareTransactionRequest(token=token, records=pb.PreparedRecords(batches=batches))
+    request = pb.PrepareTransactionRequest(token=token, records=pb.PreparedRecords(batches=built))
     with Doubt(
         "the transaction was prepared",
         hint=f"treat the transaction as aborted; if the cluster checks back for {token}, return False",

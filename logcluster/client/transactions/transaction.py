@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from types import FrameType, TracebackType
+from types import TracebackType
 from typing import Any, Final, Literal, Self
 
 from logcluster.client.context import Context
 from logcluster.client.futures import SentRecords, lost_records
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
-from logcluster.client.legacy import calls_prepare
 from logcluster.client.misuse import misuse
 from logcluster.client.producer import Producer
 from logcluster.client.queue.delivery import ACCEPT, Delivery
@@ -31,7 +29,7 @@ from logcluster.client.transactions.held_batches import HeldBatches
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.losses import is_lasting, loss_error
 from logcluster.client.transactions.offsets import not_begun, offsets_of
-from logcluster.client.transactions.preparing import check_size, put_aside
+from logcluster.client.transactions.preparing import put_aside
 from logcluster.model.errors import (
     InvalidRequest,
     InvalidTransactionState,
@@ -128,17 +126,11 @@ class Transaction(Producer[Value, Key]):
             ProducerFenced: Another producer has taken over the transactional id.
             LogClusterError: The outcome of the previous transaction is unknown, and the coordinator is unreachable.
         """
-        if (caller := sys._getframe().f_back) is not None:
-            self._entered_by(caller)
         try:
             return await self._begin()
         except BaseException:
             not_begun(self._consumer)
             raise
-
-    def _entered_by(self, frame: FrameType) -> None:
-        """Infer `prepare=True` for programs that do not pass it."""
-        self._will_prepare = self._will_prepare or calls_prepare(frame)
 
     async def _begin(self) -> Self:
         if self._state != "new":
@@ -157,16 +149,13 @@ class Transaction(Producer[Value, Key]):
             raise
         self._accumulator.set_identity(self._identity.producer_id, self._identity.producer_epoch)
         if self._will_prepare:
-            self._hold_records()
+            assert self._sender is not None
+            self._sender.divert = self._held.take_from
         self._state = "open"
         return self
 
     def _register(self) -> None:
         """The transaction's producer ends it."""
-
-    def _hold_records(self) -> None:
-        assert self._sender is not None
-        self._sender.divert = self._held.take_from
 
     def _send_held_records(self) -> None:
         assert self._sender is not None
@@ -355,8 +344,7 @@ class Transaction(Producer[Value, Key]):
     async def prepare(self, name: str | None = None) -> str:
         """Store the records durably outside their topics, and end the transaction without a decision.
 
-        Start the transaction with `producer.transaction(prepare=True)`. Otherwise, records that were already sent
-        remain in their topics as aborted copies.
+        The transaction must have been started with `producer.transaction(prepare=True)`.
 
         Any process can then commit or abort with `client.resume(token)`. Until one does, the cluster periodically
         requests a decision from the clients that called `client.check_back(name, ...)`.
@@ -368,8 +356,8 @@ class Transaction(Producer[Value, Key]):
             The token. Store it with the data that determines the decision.
 
         Raises:
-            InvalidTransactionState: The transaction contains consumer offsets, queue acknowledgements, or more than 960
-                KiB of records.
+            InvalidTransactionState: The transaction was started without `prepare=True`, or contains consumer offsets,
+                queue acknowledgements or more than 960 KiB of records.
             TransactionAborted: A record was lost, or the transaction timed out.
             ProducerFenced: Another producer has taken over the transactional id.
             LogClusterError: The call failed. If `definite` is false, the cluster may still check back for it.
@@ -392,22 +380,22 @@ class Transaction(Producer[Value, Key]):
                     hint="acknowledge the records after the token is stored",
                 )
             )
-        self._hold_records()
+        if not self._will_prepare:
+            raise misuse(
+                InvalidTransactionState(
+                    "an ordinary transaction cannot be prepared, because it writes its records to their topics at once",
+                    hint="start it with `producer.transaction(prepare=True)`",
+                )
+            )
         try:
             await self._finish_sending()
-            written = check_size(self._accumulator.written)
+            batches = self._held.to_prepare()
         except BaseException as error:
             await self._abort_because(error)
             raise
-        if self._accumulator.has_sent:
-            logger.warning(
-                "a transaction of %r wrote records before prepare(), and read_uncommitted consumers will see these "
-                "aborted copies: start it with `producer.transaction(prepare=True)`",
-                self._instance.transactional_id,
-            )
         # The coordinator is asked even if nothing was written, so that a fenced producer prepares nothing.
         await self._abort(checks_fencing=bool(self._held))
-        token = await put_aside(written, name=name or self._instance.transactional_id, context=self._context)
+        token = await put_aside(batches, name=name or self._instance.transactional_id, context=self._context)
         self._state = "prepared"
         return token
 

@@ -360,7 +360,13 @@ SCENARIOS: Final = (
         expected=frozenset({"prepared-record-in-topic"}),
         play=_prepared,
         options=ONE_SHARD,
-        patch=Patch(Edit(Transaction._begin, "if self._will_prepare:", "if False:")),
+        patch=Patch(
+            Edit(
+                Transaction.prepare,
+                "self._held.to_prepare()",
+                "self._held.to_prepare(); self._send_held_records(); await self.flush()",
+            )
+        ),
     ),
     Scenario(
         name="zombie-commits",

@@ -13,6 +13,7 @@ from support.cluster.group_scene import Scene, play
 
 from logcluster.broker.coordinators.transactions.check_back import CheckBacks
 from logcluster.client.client import Client
+from logcluster.client.misuse import is_misuse
 from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import (
@@ -36,7 +37,7 @@ SETTINGS = {"transactions__partitions": 4}
 
 
 async def prepare(client: Client, *values: bytes, name: str = "billing", **options: Any) -> str:
-    async with client.producer(transactional_id=name) as producer, producer.transaction() as txn:
+    async with client.producer(transactional_id=name) as producer, producer.transaction(prepare=True) as txn:
         for number, value in enumerate(values):
             await txn.send("orders", value, partition=number % 4)
         return await txn.prepare(**options)
@@ -90,26 +91,10 @@ async def log_size(client: Client) -> int:
     return sum(await client.admin.list_offsets("orders"))
 
 
-async def send_and_prepare(txn: Transaction) -> str:
-    await txn.send("orders", b"1")
-    await txn.send_many("orders", [b"2", b"3"])
-    return await txn.prepare()
-
-
-async def prepare_declared(client: Client) -> str:
-    async with client.producer(transactional_id="billing") as producer, producer.transaction(prepare=True) as txn:
-        return await send_and_prepare(txn)
-
-
-async def prepare_undeclared(client: Client) -> str:
-    return await prepare(client, b"1", b"2", b"3")
-
-
-@pytest.mark.parametrize("prepare_three", [prepare_declared, prepare_undeclared])
-def test_nothing_reaches_the_topic_before_the_commit(prepare_three: Any) -> None:
+def test_nothing_reaches_the_topic_before_the_commit() -> None:
     async def work(scene: Scene) -> None:
         client = scene.client
-        committed, aborted = await prepare_three(client), await prepare_three(client)
+        committed, aborted = await prepare(client, b"1", b"2", b"3"), await prepare(client, b"4")
         await client.resume(aborted).abort()
         await scene.sleep(1_000)
         assert await log_size(client) == 0
@@ -120,15 +105,21 @@ def test_nothing_reaches_the_topic_before_the_commit(prepare_three: Any) -> None
     play(work, **SETTINGS)
 
 
-def test_preparing_after_records_were_written_works_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("values", [[], [b"1"]])
+def test_an_ordinary_transaction_cannot_be_prepared(values: list[bytes]) -> None:
     async def work(scene: Scene) -> None:
-        async with scene.client.producer(transactional_id="billing") as producer, producer.transaction() as txn:
-            token = await send_and_prepare(txn)
-        await scene.client.resume(token).commit()
-        assert await read(scene.client) == [b"1", b"2", b"3"]
+        async with scene.client.producer(transactional_id="billing") as producer:
+            with pytest.raises(InvalidTransactionState) as caught:
+                async with producer.transaction() as txn:
+                    await txn.send_many("orders", values)
+                    await txn.prepare()
+        assert is_misuse(caught.value)
+        assert "transaction(prepare=True)" in caught.value.hint
+        assert txn.outcome == "abort"
+        assert not await scene.client.admin.transactions.prepared()
+        assert await read(scene.client) == []
 
     play(work, **SETTINGS)
-    assert "transaction(prepare=True)" in caplog.text
 
 
 def test_an_ordinary_transaction_beside_a_prepared_one_has_offsets() -> None:
@@ -136,7 +127,7 @@ def test_an_ordinary_transaction_beside_a_prepared_one_has_offsets() -> None:
         async with scene.client.producer(transactional_id="billing") as producer:
             async with producer.transaction() as txn:
                 assert (await txn.send("orders", b"ordinary")).offset == 0
-            async with producer.transaction() as txn:
+            async with producer.transaction(prepare=True) as txn:
                 assert (await txn.send("orders", b"prepared")).offset == -1
                 await txn.prepare()
 
@@ -174,7 +165,7 @@ def test_held_records_are_bounded_by_the_buffer() -> None:
 def test_held_records_are_not_prepared_for_a_topic_that_was_created_again() -> None:
     async def work(scene: Scene) -> None:
         client = scene.client
-        async with client.producer(transactional_id="billing") as producer, producer.transaction() as txn:
+        async with client.producer(transactional_id="billing") as producer, producer.transaction(prepare=True) as txn:
             await txn.send("orders", b"1")
             await client.admin.delete_topic("orders")
             await client.admin.create_topic("orders", partitions=4)
@@ -217,7 +208,7 @@ def test_a_record_that_its_topic_would_refuse_is_not_prepared(
 def test_a_fenced_producer_prepares_nothing() -> None:
     async def work(scene: Scene) -> None:
         client = scene.client
-        async with client.producer(transactional_id="billing") as producer, producer.transaction() as txn:
+        async with client.producer(transactional_id="billing") as producer, producer.transaction(prepare=True) as txn:
             await txn.send("orders", b"1")
             async with client.producer(transactional_id="billing"):
                 with pytest.raises(ProducerFenced):
@@ -232,7 +223,7 @@ def test_records_keep_their_fields_and_their_order() -> None:
         client = scene.client
         async with (
             client.producer(transactional_id="billing", batch_size_bytes=1_000) as producer,
-            producer.transaction() as txn,
+            producer.transaction(prepare=True) as txn,
         ):
             for number in range(300):
                 txn.send_nowait("orders", b"%d" % number, b"key", [("a", b"1"), ("a", None)], timestamp_ms=number)
@@ -264,7 +255,7 @@ def test_the_producer_goes_on_after_it() -> None:
     async def work(scene: Scene) -> None:
         client = scene.client
         async with client.producer(transactional_id="billing") as producer:
-            async with producer.transaction() as txn:
+            async with producer.transaction(prepare=True) as txn:
                 await txn.send("orders", b"prepared")
                 await txn.prepare()
                 for refused in (txn.prepare, txn.abort, txn.commit):
@@ -283,17 +274,17 @@ def test_what_cannot_be_prepared_or_resumed() -> None:
         client = scene.client
         async with client.producer(transactional_id="billing") as producer:
             with pytest.raises(InvalidTransactionState, match="960 KiB"):
-                async with producer.transaction() as txn:
+                async with producer.transaction(prepare=True) as txn:
                     await txn.send_many("orders", [b"x" * 10_000] * 100)
                     await txn.prepare()
             with pytest.raises(InvalidTransactionState, match="offsets"):
                 async with (
                     client.consumer("orders", group="billing") as consumer,
-                    producer.transaction(consumer) as txn,
+                    producer.transaction(consumer, prepare=True) as txn,
                 ):
                     await txn.prepare()
             with pytest.raises(InvalidRequest):
-                async with producer.transaction() as txn:
+                async with producer.transaction(prepare=True) as txn:
                     await txn.prepare("x" * 250)
             async with producer.transaction() as txn:
                 await txn.send("orders", b"after all")

@@ -62,7 +62,6 @@ class Forms:
             "async partial": functools.partial(self.coroutine, _extra=1),
             "async object": AsyncObject(),
             "async lambda": lambda record: self.coroutine(record, 1),
-            "async future": lambda record: asyncio.get_running_loop().create_task(self.coroutine(record)),
         }[name]
 
 
@@ -70,10 +69,10 @@ class Forms:
     "name",
     [
         *("plain", "plain partial", "plain object", "plain wrapper"),
-        *("async", "async partial", "async object", "async lambda", "async future"),
+        *("async", "async partial", "async object", "async lambda"),
     ],
 )
-async def test_every_form_of_handler_runs_each_job_once_where_it_belongs(name, caplog):
+async def test_every_form_of_handler_runs_each_job_once_where_it_belongs(name):
     cluster, forms = make(partitions=1, records=5), Forms()
     async with cluster.client() as client, client.queue("jobs", group="workers") as queue:
         processing = asyncio.ensure_future(queue.process(forms.of(name), concurrency=2))
@@ -81,7 +80,6 @@ async def test_every_form_of_handler_runs_each_job_once_where_it_belongs(name, c
         queue.stop()
         await processing
     assert sorted(forms.calls) == [(offset, name.startswith("async")) for offset in range(5)]
-    assert caplog.text.count("define it with `async def`") == (name == "async future")
 
 
 async def test_plain_handlers_run_with_the_stated_concurrency_and_the_callers_context():
@@ -218,16 +216,17 @@ async def test_sending_from_another_thread_is_refused_and_leaves_the_producer_in
     assert list(filter(None, done.values())) == [b"2"]
 
 
-async def test_a_plain_handler_that_needs_the_loop_and_returns_nothing_is_not_called_again():
+@pytest.mark.parametrize("use_loop", [asyncio.get_event_loop, asyncio.get_running_loop, asyncio.gather])
+async def test_a_plain_handler_that_needs_the_loop_is_refused_and_not_called_again(use_loop):
     cluster, calls = make(partitions=1, records=1), []
     async with cluster.client() as client, client.queue("jobs", group="g") as queue:
 
         def handle(delivery):
             queue.stop()
             calls.append(delivery.offset)
-            asyncio.get_event_loop().time()
+            return use_loop()
 
-        with pytest.raises(RuntimeError, match="no current event loop"):
+        with pytest.raises(RuntimeError, match="define the handler with `async def`"):
             await queue.process(handle)
     assert (calls, failures(cluster), cluster.states("jobs")) == ([0], 0, ["available"])
 
