@@ -17,6 +17,7 @@ from support.authentication.authentication_world import user
 from support.broker.stored_logs import BATCH_SIZE_BYTES, append, append_batch, open_directory, segment_path
 from typer.testing import CliRunner
 
+from chaos.releases import unpack
 from logcluster.broker.rebuild.stopped_node import inspect_node
 from logcluster.broker.rebuild.stored_metadata import stored_voters
 from logcluster.cli.debug.lines import described
@@ -102,7 +103,7 @@ def test_the_tools_see_records_that_only_the_journal_holds(tmp_path: Path, runni
 
 def released(tmp_path: Path, release: str = "0bff31b1", name: str = "state-killed") -> list[Path]:
     with tarfile.open(RELEASED / release / f"{name}.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        unpack(archive, tmp_path)
     return sorted(path.parent for path in tmp_path.rglob("identity.json"))
 
 

@@ -177,7 +177,8 @@ async def edit_policy(ctx: Context, virtual_host: str, name: str) -> Response:
 
 async def _form(ctx: Context, stored: Policy | None, outcome: Outcome[Response]) -> Response:
     """The values are in the address, both for the preview and for the confirmation."""
-    fields, preview = ctx.query, Outcome[_Preview]()
+    fields = ctx.query
+    preview: Outcome[_Preview] = Outcome()
     if fields.flag("preview"):
         preview = await ctx.attempt(_preview(ctx, stored), timeout_ms=LISTING_TIMEOUT_MS)
     elif stored is not None:
