@@ -69,7 +69,14 @@ def exact(value):
     return type(value), value if value == value and type(value).__hash__ else repr(value)
 
 
-def outcome(codec_of, value, limited, converting=()):
+def lowered(found):
+    """The result of `exact`, with all text in lower case."""
+    if isinstance(found, tuple | frozenset):
+        return type(found)(map(lowered, found))
+    return found.lower() if type(found) is str else found
+
+
+def outcome(codec_of, value, limited, converting=(), is_lowered=False):
     try:
         codec = codec_of(type(value))
     except InvalidConfig:
@@ -82,6 +89,9 @@ def outcome(codec_of, value, limited, converting=()):
         return "value refused"
     if codec_of in converting:
         assert write(codec, read(codec, payload)) == payload
+        return "converted"
+    if is_lowered:
+        assert lowered(exact(read(codec, payload))) == lowered(exact(value))
         return "converted"
     assert exact(read(codec, payload)) == exact(value)
     return "equal"
@@ -128,9 +138,12 @@ class Case(NamedTuple):
     values: st.SearchStrategy
     limited: Any = frozenset()
     """The codecs that may refuse one of the values."""
+    is_lowered: bool = False
+    """The application's own serializer writes some text in lower case."""
 
 
 def serialized(form, function):
+    """In a union, pydantic uses the first serializer that does not raise, so `function` must refuse other types."""
     return Annotated[form, pydantic.PlainSerializer(lambda value: function(value))]
 
 
@@ -162,13 +175,14 @@ SCALARS = [
 OF_PYDANTIC = [
     Case(pydantic.NaiveDatetime, st.datetimes()),
     Case(serialized(dt.datetime, dt.datetime.isoformat), AWARE),
-    Case(serialized(uuid.UUID, str), st.uuids()),
-    Case(serialized(str, str.lower), TEXTS, ALL),
+    Case(serialized(uuid.UUID, uuid.UUID.__str__), st.uuids()),
+    Case(serialized(str, str.lower), TEXTS, is_lowered=True),
     Case(serialized(pydantic.SecretStr, reveal), TEXTS.map(pydantic.SecretStr)),
     *(Case(type(EXAMPLES[name]), st.just(EXAMPLES[name])) for name in ("root", "recursive model", "serializer")),
 ]
+NAIVE = Annotated[dt.datetime, msgspec.Meta(tz=False)]
 OF_MSGSPEC = [
-    Case(Annotated[dt.datetime, msgspec.Meta(tz=False)], st.datetimes()),
+    Case(NAIVE, st.datetimes()),
     *(Case(type(EXAMPLES[name]), st.just(EXAMPLES[name])) for name in ("derived", "recursive struct", "omit time")),
 ]
 SOMETIMES = st.sampled_from([False, False, False, True])
@@ -188,21 +202,24 @@ def forms(draw, is_pydantic, depth):
     if shape == "union":
         members = draw(st.sampled_from([classes(is_pydantic, 0), forms(is_pydantic, 0)]))
         first, second = draw(members), draw(members)
-        # msgspec refuses a union whose members are written alike, and pydantic does not.
-        limited = ALL if is_pydantic else first.limited | second.limited
-        return Case(first.form | second.form, first.values | second.values, limited)
-    form, values, limited = draw(forms(is_pydantic, depth - 1))
+        # msgspec refuses a union whose members are written alike, unless they have one class. Pydantic never does.
+        is_ambiguous = is_pydantic or {first.form, second.form} == {NAIVE, dt.datetime}
+        limited = ALL if is_ambiguous else first.limited | second.limited
+        return Case(
+            first.form | second.form, first.values | second.values, limited, first.is_lowered or second.is_lowered
+        )
+    form, values, *traits = draw(forms(is_pydantic, depth - 1))
     match shape:
         case "list":
-            return Case(list[form], st.lists(values, max_size=2), limited)
+            return Case(list[form], st.lists(values, max_size=2), *traits)
         case "optional":
-            return Case(form | None, values | st.none(), limited)
+            return Case(form | None, values | st.none(), *traits)
         case "tuple":
-            return Case(tuple[key.form, form], st.tuples(key.values, values), limited)
+            return Case(tuple[key.form, form], st.tuples(key.values, values), *traits)
         case "generic":
             generic = (Box if is_pydantic else draw(st.sampled_from([Crate, Bag])))[form]
-            return Case(generic, values.map(lambda item: generic(item=item)), limited)
-    return Case(dict[key.form, form], st.dictionaries(key.values, values, max_size=2), limited)
+            return Case(generic, values.map(lambda item: generic(item=item)), *traits)
+    return Case(dict[key.form, form], st.dictionaries(key.values, values, max_size=2), *traits)
 
 
 @st.composite
@@ -224,7 +241,8 @@ def classes(draw, is_pydantic, depth):
         cls = type(cls)(name, (cls,), {"__module__": __name__})
     note(f"{make.__name__} {name}: {[(case.form, options[key]) for key, case in fields.items()]}")
     limited = frozenset().union(*(case.limited for case in fields.values()))
-    return Case(cls, st.fixed_dictionaries(values).map(lambda given: cls(**given)), limited)
+    is_lowered = any(case.is_lowered for case in fields.values())
+    return Case(cls, st.fixed_dictionaries(values).map(lambda given: cls(**given)), limited, is_lowered)
 
 
 def constant(value):
@@ -268,4 +286,4 @@ def test_generated_classes(is_pydantic, drawn):
     case = drawn.draw(classes(is_pydantic, 2).map(constant))()
     value = drawn.draw(case.values)
     for codec_of in (codec_for, JsonSchema, Avro):
-        event(f"{codec_of.__name__}: {outcome(codec_of, value, case.limited)}")
+        event(f"{codec_of.__name__}: {outcome(codec_of, value, case.limited, is_lowered=case.is_lowered)}")
