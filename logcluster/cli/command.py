@@ -402,7 +402,7 @@ def command(group: typer.Typer, name: str, *, example: str) -> Callable[[Command
     """
 
     def register(function: CommandFunction) -> CommandFunction:
-        signature = inspect.signature(function, eval_str=True)
+        signature = inspect.signature(function, eval_str=True)  # noqa: TID251
         own = list(signature.parameters.values())[1:]
         for parameter in own:
             _complete_by_name(parameter)

@@ -20,6 +20,7 @@ from logcluster.client.error_text import safe_text
 from logcluster.client.handler_threads import calling_runner, run_handler
 from logcluster.client.misuse import misuse
 from logcluster.client.records import ConsumerRecord
+from logcluster.codecs.annotations import why_not_callable
 from logcluster.model.errors import InvalidRequest
 from logcluster.runtime.disk import ThreadedDisk
 
@@ -171,14 +172,8 @@ def check_takes_one_argument(function: Callable[[Any], object], *, name: str, hi
     Raises:
         InvalidRequest: it cannot be called with one positional argument.
     """
-    try:
-        signature = inspect.signature(function, follow_wrapped=False)  # a decorator may supply arguments
-    except (TypeError, ValueError):
-        return  # some builtins have no signature
-    try:
-        signature.bind(None)
-    except TypeError as error:
-        raise misuse(InvalidRequest(f"{name} cannot be called with one argument: {error}", hint=hint)) from None
+    if reason := why_not_callable(function, argument_count=1):
+        raise misuse(InvalidRequest(f"{name} cannot be called with one argument: {reason}", hint=hint))
 
 
 def is_coroutine_handler(function: Callable[..., object]) -> bool:

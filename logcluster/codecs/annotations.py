@@ -1,14 +1,15 @@
-"""Reads the value and key types from the annotation of a handler's argument."""
+"""Reads the signatures of an application's functions, whose annotations may name types that are never imported."""
 
 from __future__ import annotations
 
 import dataclasses
 import inspect
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, Final, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, Final, ForwardRef, TypeVar, get_args, get_origin, get_type_hints
 
 from logcluster.codecs.forms import alternatives, is_pydantic, type_name
 from logcluster.model.errors import InvalidConfig
@@ -16,6 +17,27 @@ from logcluster.model.errors import InvalidConfig
 UNTYPED: Final[tuple[Any, Any]] = (bytes | None, bytes)
 _RECORD_CLASSES: Final = frozenset({"ConsumerRecord", "BlockingRecord"})
 """By name, because the client imports this package."""
+
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    # Annotations are evaluated on access, which by default raises for a name that is not defined.
+    _signature = partial(inspect.signature, annotation_format=Format.FORWARDREF)  # noqa: TID251
+else:
+    _signature = inspect.signature  # noqa: TID251
+
+
+def why_not_callable(function: Callable[..., object], *, argument_count: int) -> str | None:
+    """Return why a function cannot be called with this many positional arguments, or `None` if it can."""
+    try:
+        signature = _signature(function, follow_wrapped=False)  # a decorator may supply arguments
+    except (TypeError, ValueError):
+        return None  # some builtins have no signature
+    try:
+        signature.bind(*[None] * argument_count)
+    except TypeError as error:
+        return str(error)
+    return None
 
 
 def handler_types(function: Callable[..., object]) -> tuple[Any, Any]:
@@ -58,7 +80,7 @@ def _is_record_class(origin: object) -> bool:
 def _annotation(function: Callable[..., object]) -> object:
     """The evaluated annotation of the first parameter. The others may name types that exist only for type checkers."""
     try:
-        parameter = next(iter(inspect.signature(function).parameters.values()))
+        parameter = next(iter(_signature(function).parameters.values()))
     except (TypeError, ValueError, StopIteration):
         return None
     if parameter.annotation is parameter.empty:
@@ -67,7 +89,9 @@ def _annotation(function: Callable[..., object]) -> object:
     try:
         return get_type_hints(holder, *_namespaces(function), include_extras=True)["record"]
     except Exception as error:
-        if isinstance(parameter.annotation, str) and "[" not in parameter.annotation:
+        text = parameter.annotation
+        text = text.__forward_arg__ if isinstance(text, ForwardRef) else text
+        if isinstance(text, str) and "[" not in text:
             return None  # such as a `Delivery` that is imported under `TYPE_CHECKING`
         raise InvalidConfig(
             f"the annotation of the handler's argument `{parameter.name}` cannot be evaluated: {error}",

@@ -6,6 +6,7 @@ import inspect
 from types import NoneType
 from typing import Any, Final, NamedTuple, get_origin
 
+from logcluster.codecs.annotations import why_not_callable
 from logcluster.codecs.forms import alternatives, type_name
 from logcluster.codecs.plain import BytesCodec, TextCodec
 from logcluster.codecs.protocols import Codec, TopicCodec
@@ -112,15 +113,11 @@ def _check_methods(codec: object) -> None:
             raise InvalidConfig(
                 f"{subject} is async", hint="define it with `def`; a codec that must wait can raise `LookupNeeded`"
             )
-        try:
-            inspect.signature(method, follow_wrapped=False).bind(None)
-        except ValueError:
-            continue  # some built-in functions have no signature
-        except TypeError as error:
+        if reason := why_not_callable(method, argument_count=1):
             raise InvalidConfig(
-                f"{subject} cannot be called with one argument: {error}",
+                f"{subject} cannot be called with one argument: {reason}",
                 hint="define `encode(self, value)` and `decode(self, data)`, or `bind(self, context)`",
-            ) from None
+            )
 
 
 def _is_codec(item: object) -> bool:

@@ -79,7 +79,7 @@ def _options(command: Any, options: list[Any]) -> str:
 
 def _row(command: Any, parameter: Any) -> list[str]:
     # Read from the annotation, because Typer's own representation of types differs between its releases.
-    value_type, declared = get_args(inspect.signature(command.callback).parameters[parameter.name].annotation)
+    value_type, declared = get_args(inspect.signature(command.callback).parameters[parameter.name].annotation)  # noqa: TID251
     while get_args(value_type):
         value_type = get_args(value_type)[0]
     description = _markdown(_BRACKETS.sub("", parameter.help))

@@ -51,7 +51,12 @@ def reached_from(start: object) -> dict[int, int]:
         one = left.pop()
         if id(one) not in sizes and not isinstance(one, OF_ALL):
             sizes[id(one)] = sys.getsizeof(one)
-            left += gc.get_referents(one)
+            # Since Python 3.14 a future refers to the tasks that await it, which leads to the other connections.
+            left += [
+                held
+                for held in gc.get_referents(one)
+                if not (type(one) is asyncio.Future and isinstance(held, asyncio.Task))
+            ]
     return sizes
 
 

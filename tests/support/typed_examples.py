@@ -35,7 +35,9 @@ def struct(form, *default, name="Holder", **config):
 
 
 def data(form, *default, name="Holder", **config):
-    return dataclasses.make_dataclass(name, [("my_x", form, *default)], **config)
+    cls = dataclasses.make_dataclass(name, [("my_x", form, *default)], **config)
+    cls.__module__ = "types"  # as before Python 3.12; recorded schemas contain it
+    return cls
 
 
 def checked(form, *default, name="Holder", **config):

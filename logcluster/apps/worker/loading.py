@@ -17,6 +17,7 @@ from typing import Any
 from logcluster.apps.worker.jobs import HOOK_HINT, JobHook
 from logcluster.client.error_text import describe_error
 from logcluster.client.handlers import check_handler, check_takes_one_argument, is_coroutine_handler
+from logcluster.codecs.annotations import why_not_callable
 from logcluster.model.errors import InvalidConfig, InvalidRequest
 
 
@@ -66,12 +67,8 @@ def load_hook(name: str) -> Callable[[], object]:
     hint = "a hook is a plain or async function without arguments and without `yield`"
     if any(test(inspect.unwrap(function)) for test in (inspect.isgeneratorfunction, inspect.isasyncgenfunction)):
         raise InvalidConfig(f"{name} is a generator function, whose body would never run", hint=hint)
-    try:
-        inspect.signature(function, follow_wrapped=False).bind()
-    except TypeError as error:
-        raise InvalidConfig(f"{name} cannot be called without arguments: {error}", hint=hint) from None
-    except ValueError:
-        pass  # some builtins have no signature
+    if reason := why_not_callable(function, argument_count=0):
+        raise InvalidConfig(f"{name} cannot be called without arguments: {reason}", hint=hint)
     return function
 
 
