@@ -382,8 +382,8 @@ WRITTEN_BY_COMMANDS: Final = {
     "table.md",
 }
 """Names that examples, tests and the site give to files they write."""
-ELSEWHERE: Final = {"doc/keepalive.md", "docs/logs.md"}
-"""Pages of other projects or of released versions."""
+ELSEWHERE: Final = {"doc/keepalive.md"}
+"""Pages of other projects."""
 
 
 def without_code(text: str) -> str:

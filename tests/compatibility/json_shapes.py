@@ -1,7 +1,6 @@
-"""Which fields the commands' JSON has, found by running each of them once against a small cluster of real brokers.
+"""The fields of the commands' JSON, found by running each command once against a small cluster of real brokers.
 
-Run as a program, it prints them as `scripts/record-release` keeps them; the installed `logcluster` package is the one
-that runs. The commands are those whose output scripts read. Always run it as a program, because it forks.
+`collect` starts this file as a program, because it forks. The record has `PATH:TYPE` for each field.
 """
 
 from __future__ import annotations
@@ -21,8 +20,16 @@ from contextlib import chdir
 from pathlib import Path
 from typing import Any
 
-from logcluster.__main__ import main
+from compatibility import interface_record, user_docs
+from compatibility.interface_record import Entries
 
+import logcluster
+from logcluster.__main__ import main
+from logcluster.devcluster.layout import free_ports
+from logcluster.runtime.entropy import SystemEntropy
+
+PAGES = ("json-output", "message-properties", "amqp-import", "standby")
+"""The pages of the reference that describe the fields."""
 STEPS: tuple[tuple[str, str, str], ...] = (
     # what is recorded, arguments, standard input
     ("dev status", "dev status", ""),
@@ -48,10 +55,14 @@ STEPS: tuple[tuple[str, str, str], ...] = (
     ("cluster wait", "cluster wait", ""),
     ("doctor", "doctor --timeout 30s", ""),
     ("top", "top --once", ""),
-    ("an error", "topic describe nothing-of-this-name", ""),
     ("sim list", "sim list invariants", ""),
     ("topic delete", "topic delete orders --yes", ""),
 )
+FAILURES = {
+    "a rejected request": "topic create crowded -r 9",
+    "an invalid option": "topic ls --no-such-option",
+    "an unknown topic": "topic describe nothing-of-this-name",
+}
 WORK = """
 import os, logcluster.sync
 
@@ -74,7 +85,7 @@ with logcluster.sync.connect(os.environ["LOGCLUSTER_BOOTSTRAP"]) as client:
 """
 """Leaves a queue, a dead letter, a schedule and transactions for the following steps to show."""
 LATER_STEPS: tuple[tuple[str, str, str], ...] = (
-    # The commands that came with 0.2.0. Users are last, because access control applies from the first one on.
+    # Users are last, because access control applies from the first one on.
     ("queue ls", "queue ls", ""),
     ("queue describe", "queue describe workers", ""),
     ("queue lag", "queue lag workers", ""),
@@ -123,8 +134,8 @@ print(flush=True)
 sys.stdin.read()
 """
 """Keeps an MQTT session and an AMQP connection open until its standard input ends."""
-LEVEL_3_STEPS: tuple[tuple[str, str], ...] = (
-    # The commands that came with 0.13.0, and their other arguments. They run before there are users.
+DEVICE_STEPS: tuple[tuple[str, str], ...] = (
+    # Commands and their other arguments. They run before there are users.
     ("amqp vhost create", "shop"),
     ("amqp vhost ls", ""),
     ("amqp vhost delete", "shop --yes"),
@@ -137,7 +148,10 @@ LEVEL_3_STEPS: tuple[tuple[str, str], ...] = (
     ("amqp queue describe", "invoices"),
     ("amqp queue purge", "invoices --yes"),
     ("amqp connections", ""),
+    ("amqp policy set", "short ^invoices$ max-length=5"),
+    ("amqp policy ls", ""),
     ("amqp export", ""),
+    ("amqp policy delete", "short"),
     ("amqp import", "definitions.json"),
     ("amqp unbind", "events invoices --key order.*"),
     ("amqp queue delete", "invoices --yes"),
@@ -205,8 +219,8 @@ STOPPED_STEPS: tuple[tuple[str, str], ...] = (
 )
 
 
-def run(arguments: str, standard_input: str = "", *, fails: bool = False) -> str:
-    """The output of a command. It runs in a fork, because importing takes far longer than most commands."""
+def run(arguments: str, standard_input: str = "", *, fails: bool = False) -> list[str]:
+    """The facts of a command. It runs in a fork, because importing takes far longer than most commands."""
     with tempfile.TemporaryFile() as source, tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
         source.write(standard_input.encode())
         source.seek(0)
@@ -225,11 +239,14 @@ def run(arguments: str, standard_input: str = "", *, fails: bool = False) -> str
             finally:
                 sys.stdout.flush()
                 os._exit(code)
-        has_failed = os.waitpid(pid, 0)[1] != 0
+        exit_code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         output.seek(0)
         errors.seek(0)
-        assert has_failed == fails, f"{arguments}: {errors.read().decode()}{output.read().decode()}"
-        return (errors if fails else output).read().decode()
+        assert bool(exit_code) == fails, f"{arguments}: {errors.read().decode()}{output.read().decode()}"
+        if not fails:
+            return shape(output.read().decode())
+        text = errors.read().decode()
+        return [f"exit={exit_code}", *(shape(text) if text.startswith("{") else ())]
 
 
 def start(program: str, *arguments: str) -> subprocess.Popen[str]:
@@ -237,17 +254,16 @@ def start(program: str, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
 
-def collect(port: int) -> dict[str, dict[str, list[str]]]:
-    """Fields of every step, by dotted path, each with the JSON types it had."""
+def run_steps(port: int) -> Entries:
     for package in map(importlib.import_module, ("logcluster.cli", "logcluster.client", "logcluster.rpc")):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             importlib.import_module(module.name)
     gc.freeze()  # or each fork would scan and copy all of it
-    found: dict[str, dict[str, list[str]]] = {}
+    found: Entries = {}
 
     def record(steps: tuple[tuple[str, str], ...], options: str = "") -> None:
         for name, arguments in steps:
-            found[name] = shape(run(f"{name} {arguments.format(source=f'127.0.0.1:{port}')} {options}"))
+            found[name] = run(f"{name} {arguments.format(source=f'127.0.0.1:{port}')} {options}")
 
     with tempfile.TemporaryDirectory(prefix="logcluster-shapes-") as directory, chdir(directory):
         os.environ.update(
@@ -260,29 +276,27 @@ def collect(port: int) -> dict[str, dict[str, list[str]]]:
         for name, text in FILES.items():
             Path(name).write_text(text, encoding="utf-8")
         try:
-            found["dev up"] = shape(run(f"dev up -n 1 --port {port} --detach"))
+            found["dev up"] = run(f"dev up -n 1 --port {port} --detach")
             for name, arguments, text in STEPS:
-                found[name] = shape(run(arguments, text, fails=name == "an error"))
+                found[name] = run(arguments, text)
+            found |= {name: run(arguments, fails=True) for name, arguments in FAILURES.items()}
             with start(DEVICES, str(port)) as devices, start(SECOND_CLUSTER) as second:
                 assert devices.stdout.readline(), "the devices did not connect"
-                record(LEVEL_3_STEPS)
+                record(DEVICE_STEPS)
                 record(SECOND_CLUSTER_STEPS, f"--bootstrap {second.stdout.readline()}")
             subprocess.run([sys.executable, "-c", WORK], check=True)
-            found.update({name: shape(run(arguments, text)) for name, arguments, text in LATER_STEPS})
+            found.update({name: run(arguments, text) for name, arguments, text in LATER_STEPS})
             record(KEY_STEPS)
         finally:
-            found["dev down"] = shape(run("dev down"))
+            found["dev down"] = run("dev down")
         record(STOPPED_STEPS)
+        found["a stopped cluster"] = run("topic ls", fails=True)
     return found
 
 
-def shape(text: str) -> dict[str, list[str]]:
+def shape(text: str) -> list[str]:
     """The fields of all JSON documents in a text, with their types."""
-    found: dict[str, set[str]] = {}
-    for document in documents(text):
-        for path, kind in fields(document, ""):
-            found.setdefault(path, set()).add(kind)
-    return {path: sorted(kinds) for path, kinds in found.items()}
+    return sorted({f"{path}:{kind}" for document in documents(text) for path, kind in fields(document, "")})
 
 
 def documents(text: str) -> Iterator[Any]:
@@ -310,5 +324,35 @@ def fields(value: Any, path: str) -> Iterator[tuple[str, str]]:
         yield path, "null" if value is None else "number" if is_number else type(value).__name__
 
 
+def collect() -> Entries:
+    """The facts of every step, with the `logcluster` package that is imported."""
+    (ports,) = free_ports(1, SystemEntropy().stream("ports"))
+    paths = [str(Path(logcluster.__file__).parents[1]), str(Path(__file__).parents[1])]
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(paths)}
+    command = [sys.executable, __file__, str(ports.grpc)]
+    return json.loads(subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=True).stdout)
+
+
+def shown(root: Path) -> Entries:
+    """The fields whose names the manual in `root` shows."""
+    words = {"", "*"}.union(*(user_docs.code_words(user_docs.reference(root, page)) for page in PAGES))
+
+    def is_shown(fact: str) -> bool:
+        return fact.startswith("exit=") or set(re.split(r"\.|\[\]", fact.rpartition(":")[0])) <= words
+
+    return {name: list(filter(is_shown, facts)) for name, facts in collect().items()}
+
+
+def differences(recorded: Entries, current: Entries) -> Iterator[str]:
+    """A value may be null in one run and known in another, so a null matches every type."""
+    offered: Entries = {}
+    for name, facts in current.items():
+        paths = {fact.rpartition(":")[0] for fact in facts}
+        typed = {fact.rpartition(":")[0] for fact in facts if not fact.endswith(":null")}
+        offered[name] = [*facts, *(f"{path}:null" for path in paths)]
+        offered[name] += [fact for fact in recorded.get(name, ()) if fact.rpartition(":")[0] in paths - typed]
+    return interface_record.differences(recorded, offered)
+
+
 if __name__ == "__main__":
-    print(json.dumps(collect(int(sys.argv[1])), indent=1, sort_keys=True))
+    print(json.dumps(run_steps(int(sys.argv[1]))))

@@ -12,13 +12,24 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from compatibility.public_names import INTERNAL, MODULES, python_names
 
 import logcluster
 
 ROOT = Path(logcluster.__file__).parents[1]
 NOT_FOR_APPLICATIONS = "not for applications."
 """Marks a method without an underscore that only the client calls."""
+MODULES = (
+    "logcluster",
+    "logcluster.codecs",
+    "logcluster.schemas",
+    "logcluster.sync",
+    "logcluster.testing",
+    "logcluster.testing.plugin",
+    "logcluster.tracing",
+    "logcluster.worker",
+)
+INTERNAL = {"Batch", "LoopThread", "NodeProcesses", "sharing", "pytest_configure", "pytest_runtest_call"}
+"""Reachable from public objects, but not part of the API."""
 ONLY_IN_INTERNAL_METHODS = {"Outcome"}
 
 
@@ -97,9 +108,26 @@ def test_every_public_name_is_documented():
     assert not found, "\n".join(sorted(found))
 
 
+def client_classes():
+    paths = [path for name in ("client", "model", "devcluster") for path in (ROOT / "logcluster" / name).rglob("*.py")]
+    return {name for path in paths for name in re.findall(r"(?m)^class (\w+)", path.read_text(encoding="utf-8"))}
+
+
+def result_annotations(cls):
+    """The types of the public fields, and those that the public methods return."""
+    yield from (str(text) for name, text in inspect.get_annotations(cls).items() if name[0] != "_")
+    for base in (base for base in cls.__mro__ if base.__module__.startswith("logcluster")):
+        for name, value in vars(base).items():
+            function = value.fget if isinstance(value, property) else getattr(value, "__func__", value)
+            if name[0] != "_" and inspect.isfunction(function):
+                yield str(function.__annotations__.get("return", ""))
+
+
 def test_every_type_that_the_api_returns_is_exported():
-    reachable = {name.removeprefix("class ") for name in python_names() if name.startswith("class ")}
-    assert reachable - {value.__name__ for value in exported().values()} == ONLY_IN_INTERNAL_METHODS
+    public = {value.__name__: value for value in exported().values() if inspect.isclass(value)}
+    returned = set(re.findall(r"\w+", " ".join(text for cls in public.values() for text in result_annotations(cls))))
+
+    assert (returned & client_classes()) - set(public) - INTERNAL == ONLY_IN_INTERNAL_METHODS
 
 
 def test_type_checkers_see_the_same_names_as_programs():

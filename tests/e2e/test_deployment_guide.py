@@ -22,13 +22,17 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from compatibility.released_guides import editions, read
 from e2e_support import ROOT
 from manual_runner import LocalCluster, follow
 from support.cluster.ports import free_base_port
 
 pytestmark = pytest.mark.cluster
 
-PAGE = (ROOT / "docs" / "deployment.md").read_text(encoding="utf-8")
+PAGE = "docs/deployment.md"
+LATER_PAGES = ("docs/certificates.md", "docs/monitoring.md", "docs/tokens.md")
+PREFIXES = sorted({edition.removesuffix(page) for page in (PAGE, *LATER_PAGES) for edition in editions(page)})
+"""The pages build on each other, so all are followed in their released edition if one has changed."""
 BLOCK = re.compile(r"(?:as\s`(\w+\.py)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
 NOT_RUN = re.compile(r"<!-- not run: [^\n]+ -->\s*```.*?```", re.DOTALL)
 WHERE = re.compile(r"# On (the workstation|each node|broker-(\d)\.example\.net)(; fails)?\n")
@@ -167,37 +171,38 @@ class Site:
         calls.unlink(missing_ok=True)
 
 
-@pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+@pytest.fixture
+def site(prefix: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """The machines after the last step of the guide."""
     for tool in ("openssl", "curl"):
         if shutil.which(tool) is None:
             pytest.skip(f"the guide needs {tool}")
     site = Site(tmp_path_factory.mktemp("site"))
     try:
-        site.follow(PAGE)
+        site.follow(read(prefix + PAGE))
         yield site
     finally:
         for machine in (site.workstation, *site.nodes):
             machine.close()
 
 
-def follow_later_guides(site: Site) -> None:
+def follow_later_guides(site: Site, prefix: str) -> None:
     """Follow the guides that continue from the deployment, in the workstation's directory and environment."""
     workstation = site.workstation
     assert workstation.run("env | grep ^LOGCLUSTER_ > exported")
     home = workstation.root / "home"
     environment = dict(line.split("=", 1) for line in (home / "exported").read_text("utf-8").splitlines())
-    for name in ("certificates.md", "monitoring.md", "tokens.md"):
-        page = site.localize((ROOT / "docs" / name).read_text(encoding="utf-8"), workstation)
+    for name in LATER_PAGES:
+        page = site.localize(read(prefix + name), workstation)
         assert follow(page, home, LocalCluster(home / "unused", site.port), environment=environment)
 
 
 @pytest.mark.long
-def test_the_guide_leads_to_a_working_secured_cluster(site: Site) -> None:
+@pytest.mark.parametrize("prefix", PREFIXES, ids=lambda prefix: prefix + PAGE)
+def test_the_guide_leads_to_a_working_secured_cluster(site: Site, prefix: str) -> None:
     """One test, because each process of a parallel run would otherwise deploy its own cluster."""
     workstation, node = site.workstation, site.nodes[0]
-    printed = re.findall(r"prints\s`([^`]+)`", PAGE)
+    printed = re.findall(r"prints\s`([^`]+)`", read(prefix + PAGE))
     assert len(printed) == 4
     for text in printed:
         workstation.wait_for_output(text)
@@ -216,7 +221,7 @@ def test_the_guide_leads_to_a_working_secured_cluster(site: Site) -> None:
         assert (node.root / name).stat().st_mode & 0o007 == 0, name
     assert [path.suffix for path in (node.root / "home").iterdir()] == [".whl"]
 
-    follow_later_guides(site)
+    follow_later_guides(site, prefix)
 
     node.service.kill()
     node.service.wait()

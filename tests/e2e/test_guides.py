@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from compatibility.released_guides import RELEASED, editions, read, released_pages
 from e2e_support import ROOT
-from manual_runner import Block, LocalCluster, blocks, commands, follow, local_cluster, missing, runnable
+from manual_runner import LocalCluster, follow, local_cluster, missing
 from support.cluster.ports import free_base_port
+from support.manual_pages import Block, blocks, commands, runnable
 
 import logcluster.sync
 
@@ -52,6 +54,8 @@ shared: three running brokers without users or topics, which the page leaves run
 fresh: three running brokers for this page alone, so it may create users or stop brokers.
 own: the page starts and removes its cluster, or needs none.
 A path: that test, relative to this folder, follows the page.
+
+A page that was removed stays here until the next release, because its released edition still runs.
 """
 
 pytestmark = pytest.mark.timeout(900)
@@ -75,12 +79,12 @@ LONG_PAGES = {
 
 
 def pages(kind: str) -> list[object]:
-    found = [page for page, enrolled in PAGES.items() if enrolled == kind]
-    return [pytest.param(page, marks=pytest.mark.long) if page in LONG_PAGES else page for page in found]
-
-
-def read(page: str) -> str:
-    return (ROOT / page).read_text(encoding="utf-8")
+    return [
+        pytest.param(edition, marks=[pytest.mark.long] if page in LONG_PAGES else [])
+        for page, enrolled in PAGES.items()
+        if enrolled == kind
+        for edition in editions(page)
+    ]
 
 
 @pytest.fixture(scope="module")
@@ -147,6 +151,7 @@ def test_a_page_works_with_its_own_installation(page: str, tmp_path: Path) -> No
 def test_every_block_of_a_guide_is_executed_or_says_why_not() -> None:
     guides = [path.relative_to(ROOT).as_posix() for path in sorted((ROOT / "docs").glob("*.md"))]
     assert [page for page in guides if runnable(read(page)) and page not in PAGES] == []
+    assert [page for page in released_pages() if runnable(read(RELEASED + page)) and page not in PAGES] == []
     for page, kind in PAGES.items():
         if kind not in {"shared", "fresh", "own"}:
             assert Path(page).name in (Path(__file__).parent / kind).read_text(encoding="utf-8")

@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 
 import psutil
 import pytest
+from compatibility.released_guides import editions, read
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from e2e_support import ROOT
 from manual_runner import LocalCluster, follow, local_cluster
 from support.kafka.apache_kafka import apache_kafka
 from support.mosquitto import mosquitto
@@ -28,10 +28,6 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
 PASSWORD = "correct-horse-battery"
 TIMEOUT_S = 120
-
-
-def read(name: str) -> str:
-    return (ROOT / "docs" / name).read_text(encoding="utf-8")
 
 
 @pytest.fixture
@@ -63,19 +59,21 @@ def write_payments(kafka: str) -> None:
         consumer.commit(offsets=[TopicPartition("payments", 0, 2)], asynchronous=False)
 
 
-def test_the_kafka_guide(kafka: str, cluster: LocalCluster, tmp_path: Path) -> None:
+@pytest.mark.parametrize("edition", editions("docs/kafka.md"))
+def test_the_kafka_guide(edition: str, kafka: str, cluster: LocalCluster, tmp_path: Path) -> None:
     write_payments(kafka)
-    follow(read("kafka.md").replace("127.0.0.1:9092", kafka), tmp_path, cluster)
+    follow(read(edition).replace("127.0.0.1:9092", kafka), tmp_path, cluster)
 
 
 @pytest.mark.long
 @pytest.mark.skipif(shutil.which("mosquitto_sub") is None, reason="mosquitto's clients are not installed")
-def test_the_move_from_mosquitto(cluster: LocalCluster, tmp_path: Path) -> None:
+@pytest.mark.parametrize("edition", editions("docs/mosquitto.md"))
+def test_the_move_from_mosquitto(edition: str, cluster: LocalCluster, tmp_path: Path) -> None:
     with logcluster.sync.connect(cluster.bootstrap) as client:
         client.admin.create_user("admin", PASSWORD)
     (password_file := tmp_path / "password").write_text(PASSWORD)
     admin = {"LOGCLUSTER_USER": "admin", "LOGCLUSTER_PASSWORD_FILE": str(password_file)}
-    before, bridged, after = re.split(r"## Start the bridge|## Remove the bridge", read("mosquitto.md"))
+    before, bridged, after = re.split(r"## Start the bridge|## Remove the bridge", read(edition))
     device = (
         "<!-- run: logcluster user create thermostat --new-password-file password -->"
         "<!-- run: logcluster acl add thermostat --operation read --mqtt-topic commands/thermostat-1 -->"
@@ -92,7 +90,8 @@ def test_the_move_from_mosquitto(cluster: LocalCluster, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
-def test_the_move_from_rabbitmq(cluster: LocalCluster, tmp_path: Path) -> None:
+@pytest.mark.parametrize("edition", editions("docs/from-rabbitmq.md"))
+def test_the_move_from_rabbitmq(edition: str, cluster: LocalCluster, tmp_path: Path) -> None:
     try:
         prefix = installs.rabbitmq(None, Path(tempfile.gettempdir(), "logcluster-rabbitmq")).path
     except (RuntimeError, subprocess.CalledProcessError) as error:
@@ -122,7 +121,7 @@ with pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", {urlsplit(ur
 ```
 <!-- run: until rabbitmqctl list_queues -p shop name messages | grep -E 'jobs\\s+3'; do sleep 0.2; done -->
 """
-        forth, back = read("from-rabbitmq.md").split("## Go back")
+        forth, back = read(edition).split("## Go back")
         change = "<!-- run: logcluster amqp queue declare added --vhost shop -->"
         copied = "```console\n$ rabbitmqctl list_queues -p shop name\nadded\n```"
         follow("\n".join([application, forth, change, back, copied]), tmp_path, cluster, environment=environment)

@@ -10,10 +10,12 @@ from pathlib import Path
 
 import pytest
 import yaml
-from manual_runner import Terminal, blocks, commands
+from compatibility.released_guides import editions, read
+from manual_runner import Terminal
 from support.kubelet.deployment import SMALL_RESOURCES, Deployment, deployment
 from support.kubelet.one_node import ADDRESS, ROOT, OneNode, until
 from support.kubelet.traffic import TOPIC, Access, Traffic, create_topic
+from support.manual_pages import blocks, commands
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(2_400)]
 
@@ -175,7 +177,8 @@ class Reader:
         return all(resolve(f"{each['metadata']['name']}.streams.svc") == each["spec"]["clusterIP"] for each in services)
 
 
-def test_the_guide_works_and_loses_no_record(node: OneNode, tmp_path: Path) -> None:
+@pytest.mark.parametrize("edition", editions("docs/kubernetes.md"))
+def test_the_guide_works_and_loses_no_record(edition: str, node: OneNode, tmp_path: Path) -> None:
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
     with (
         deployment(node, "streams", tmp_path) as cluster,
@@ -183,7 +186,7 @@ def test_the_guide_works_and_loses_no_record(node: OneNode, tmp_path: Path) -> N
         ExitStack() as writing,
     ):
         reader = Reader(cluster, terminal, writing)
-        for block in blocks((ROOT / "docs/kubernetes.md").read_text(encoding="utf-8")):
+        for block in blocks(read(edition)):
             if block.file_name:
                 text = for_one_node(block.text) if block.file_name == "values.yaml" else block.text
                 (tmp_path / block.file_name).write_text(text, encoding="utf-8")

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 import yaml
-from manual_runner import Terminal, blocks, commands
+from manual_runner import Terminal
 from support.cluster.pod_support import generated_by_release
 from support.kubelet.deployment import SMALL_RESOURCES, Deployment, deployment
 from support.kubelet.one_node import ROOT, OneNode, until
 from support.kubelet.traffic import PARTITIONS, TOPIC, Access, Traffic
+from support.manual_pages import blocks, commands
 
 import logcluster
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX

@@ -7,7 +7,7 @@ import ast
 import pytest
 from compatibility import public_names
 
-from scripts.reference import page_path
+from scripts.reference import ROOT
 from scripts.reference._event_calls import Event, events_in, package_modules
 from scripts.reference.events import render
 
@@ -51,6 +51,4 @@ def test_events_and_descriptions_must_match(descriptions, error):
 def test_the_compatibility_check_reads_every_event_from_the_page():
     events = events_in(package_modules().values())
     assert len(events) > 50
-    assert public_names.events(page_path("events")) == {
-        name: {"area": event.area, "fields": sorted(event.fields)} for name, event in events.items()
-    }
+    assert public_names.events(ROOT) == {name: sorted(event.fields) for name, event in events.items()}

@@ -15,7 +15,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 import typer.main
-from compatibility.public_names import choices, group_settings, node_settings, topic_settings
+from compatibility import public_names, released_guides
+from compatibility.public_names import choices
 from support.source_code import modules_containing
 from typer.testing import CliRunner
 
@@ -160,9 +161,18 @@ def test_every_command_that_is_named_exists():
     assert [f"{one.place}: logcluster {one.text}: {problem}" for one in found if (problem := problem_of(one))] == []
 
 
+def test_every_command_of_the_released_guides_exists():
+    editions = [released_guides.RELEASED + page for page in released_guides.released_pages()]
+    found = [mention for edition in editions for mention in in_page(released_guides.read(edition), edition)]
+
+    assert len(found) > 200
+    assert [f"{one.place}: logcluster {one.text}: {problem}" for one in found if (problem := problem_of(one))] == []
+
+
 def test_every_node_setting_that_a_message_names_exists():
-    settings = {*node_settings(), *topic_settings(), *group_settings()}
-    sections = "|".join({name.partition(".")[0] for name in node_settings()})
+    owned = [entry.split() for entry in public_names.settings(ROOT)]
+    settings = {name for _, name in owned}
+    sections = "|".join({name.partition(".")[0] for owner, name in owned if owner == "node"})
     named = {
         name
         for _, tree in modules_containing(r"\bhint=")
