@@ -21,7 +21,7 @@ the old ones did. Only data below the recovery point is compacted.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
@@ -175,7 +175,7 @@ class LogCompaction:
         segments = self._files.settled_segments()
         facts = self._health.on_disk(lambda: facts_of(segments, now_ms()))
         state = self._health.on_disk(lambda: self._memory.state)
-        plan = plan_pass(facts, state, policy, below_offset=below_offset, now_ms=now_ms(), fills_gaps=config.fills_gaps)
+        plan = plan_pass(facts, state, policy, below_offset=below_offset, now_ms=now_ms())
         if plan is None:
             return None
         try:
@@ -295,7 +295,6 @@ class CompactionPass:
         for begin, end in groups:
             yield from self._rewrite(self._segments[begin:end])
         state = self._memory.state.after_pass(end_offset, self._request.now_ms(), self.plan.delete_retention_ms)
-        state = replace(state, is_filled=self._config.fills_gaps)
         self._memory.prepare(state)
         yield Turn.OWNER
         self._check_current(())
@@ -451,9 +450,8 @@ class _Output:
 
     def add(self, header: BatchHeader, data: bytes) -> None:
         """Append a batch; `header` is what it was, and may differ in size and number of records."""
-        if self._config.fills_gaps:
-            for filler in build_fillers(self._segment.next_offset, header.base_offset):
-                self._put(filler)
+        for filler in build_fillers(self._segment.next_offset, header.base_offset):
+            self._put(filler)
         self._segment.note(self._segment.size_bytes, header, self._config.index_interval_bytes)
         self.note_marker(header, data)
         self._put(data)

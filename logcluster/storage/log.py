@@ -344,7 +344,7 @@ class PartitionLog:
         """Return what to store for an append that skips offsets."""
         probe("storage.log.gap")
         end_offset = headers[-1].next_offset
-        if not self._config.fills_gaps or end_offset - self.log_end_offset > FILLED_OFFSETS_MAX:
+        if end_offset - self.log_end_offset > FILLED_OFFSETS_MAX:
             self.files.allow_gaps(end_offset)
             return data, headers
         self.files.allow_gaps(0)

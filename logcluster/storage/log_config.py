@@ -35,7 +35,6 @@ class LogConfig:
         preallocate_bytes_min: the first reservation; each later one doubles.
         preallocate_bytes_max: the largest reservation beyond the end.
         tail_cache_bytes_max: the amount of recently appended data that this log keeps in memory.
-        fills_gaps: whether to write `fillers`, which releases before 0.14.0 cannot read.
     """
 
     segment_bytes: int = SEGMENT_SIZE_BYTES_DEFAULT
@@ -49,7 +48,6 @@ class LogConfig:
     preallocate_bytes_min: int = 64 * KIB
     preallocate_bytes_max: int = 16 * MIB
     tail_cache_bytes_max: int = LOG_TAIL_CACHE_SIZE_BYTES_MAX
-    fills_gaps: bool = False
 
     def __post_init__(self) -> None:
         for name in ("segment_bytes", "segment_batches_max", "segment_ms", "max_message_bytes", "index_interval_bytes"):

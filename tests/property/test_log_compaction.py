@@ -2,12 +2,13 @@
 
 import errno
 import random
-from dataclasses import replace
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+from support.open_gaps import open_gaps
 
 from logcluster.core.compaction.plan import CompactionPolicy
 from logcluster.model.errors import StorageFailure
@@ -35,7 +36,6 @@ class CompactedLog(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.disk = SimulatedDisk()
-        self.config = CONFIG
         self.records: list[tuple[int, bytes | None, bytes | None]] = []
         self.bases: list[int] = []  # of all batches
         self.epochs: list[tuple[int, int]] = []
@@ -47,6 +47,8 @@ class CompactedLog(RuleBasedStateMachine):
         self.swapped_ms: dict[int, int] = {}  # when an older record of a tombstone's key was last removed
         self.needed: list[int] = []
         self.compaction: CompactionPass | None = None
+        self.earlier_release = ExitStack()
+        self.earlier_release.enter_context(open_gaps())
         self.manager: Any = None
         self.log: Any = None
 
@@ -59,11 +61,11 @@ class CompactedLog(RuleBasedStateMachine):
             cluster_id="c",
             node_id=1,
             new_directory_id=lambda: b"d" * 16,
-            config_for=lambda _: self.config,
+            config_for=lambda _: CONFIG,
             tail_cache=TailCache(size_bytes_max=600),
         )
         assert not self.manager.quarantined
-        self.log = self.manager.get_or_create(PARTITION, TOPIC_ID, self.config)
+        self.log = self.manager.get_or_create(PARTITION, TOPIC_ID, CONFIG)
 
     # -- what an owner does -----------------------------------------------------------------------------------------
 
@@ -101,7 +103,10 @@ class CompactedLog(RuleBasedStateMachine):
 
     @rule()
     def begin_to_fill_gaps(self) -> None:
-        self.log.config = self.config = replace(CONFIG, fills_gaps=True)
+        self.earlier_release.close()
+
+    def teardown(self) -> None:
+        self.earlier_release.close()
 
     @rule(ms=st.sampled_from([10, 500, 2_000]))
     def wait(self, ms: int) -> None:
@@ -118,7 +123,7 @@ class CompactedLog(RuleBasedStateMachine):
         self.commit()
         self.compaction = self.log.compaction.begin(
             POLICY,
-            self.config,
+            CONFIG,
             start_offset=self.log.log_start_offset,
             below_offset=self.log.recovery_point,
             now_ms=lambda: self.now_ms,
@@ -302,10 +307,9 @@ CompactedLog.TestCase.settings = settings(
 TestCompactedLog = pytest.mark.timeout(180)(CompactedLog.TestCase)
 
 
-def live(seed: int, *, steps: int) -> None:
+def live(machine: CompactedLog, seed: int, *, steps: int) -> None:
     """A long life that is busy with compaction, which hypothesis seldom finds; the same checks after each step."""
     rng = random.Random(seed)
-    machine = CompactedLog()
     machine.open()
     for step in range(steps):
         if step == seed % 4 * steps // 3:
@@ -344,4 +348,8 @@ def live(seed: int, *, steps: int) -> None:
 
 @pytest.mark.parametrize("seed", range(12))
 def test_a_life_full_of_compaction(seed: int) -> None:
-    live(seed, steps=150)
+    machine = CompactedLog()
+    try:
+        live(machine, seed, steps=150)
+    finally:
+        machine.teardown()

@@ -28,7 +28,6 @@ CONFIG = LogConfig(
     preallocate_bytes_min=1024,
     preallocate_bytes_max=4096,
     tail_cache_bytes_max=1500,
-    fills_gaps=True,
 )
 
 

@@ -1,8 +1,9 @@
-"""Brokers write fillers only when no rollback is possible, and then also into the gaps that they already have."""
+"""Brokers fill the gaps that a release before 0.14.0 left open."""
 
 from dataclasses import replace
 
-from logcluster.core.metadata.feature_levels import FILLERS_LEVEL
+from support.open_gaps import open_gaps
+
 from logcluster.record.header import iterate_headers
 from logcluster.sim.scenarios import SCENARIOS
 from logcluster.sim.scenarios.compaction import OPTIONS, TOPIC, Profiles
@@ -14,24 +15,21 @@ def has_fillers(stage, node):
     return any(is_filler(header) for _, header in iterate_headers(stage.machine(node).disk.content(path)))
 
 
-def test_gaps_are_filled_when_the_feature_level_is_raised():
+def test_open_gaps_are_filled_after_an_upgrade():
     async def script(stage):
         profiles = Profiles(stage)
-        await profiles.create(0, 1, 2)
-        await profiles.update(100)
-        await profiles.compacted(0, 1, 2)
-        for node in range(3):
+        with open_gaps():
+            await profiles.create(0, 1, 2)
+            await profiles.update(100)
+            await profiles.compacted(0, 1, 2)
             seen.append([has_fillers(stage, one) for one in range(3)])
-            stage.crash(node)
-            stage.machine(node).feature_level_max = FILLERS_LEVEL
-            await stage.running(node)
-            await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 3, "all replicas are in sync")
-        await stage.wait_until(lambda: stage.image.feature_level == FILLERS_LEVEL, "the level is raised")
-        await stage.sleep(1_000)
+            stage.crash(0, 1, 2)
+        await stage.running(0, 1, 2)
+        await stage.wait_until(lambda: len(stage.in_sync(TOPIC)) == 3, "all replicas are in sync")
+        await stage.sleep(10_000)
         seen.append([has_fillers(stage, one) for one in range(3)])
         await profiles.look()
 
     seen = []
-    options = replace(OPTIONS, feature_level_max=FILLERS_LEVEL - 1)
-    assert replace(SCENARIOS["rot-moves-a-record"], play=script, options=options).run(ablated=False) == []
-    assert seen == [[False] * 3] * 3 + [[True] * 3]
+    assert replace(SCENARIOS["rot-moves-a-record"], play=script, options=OPTIONS).run(ablated=False) == []
+    assert seen == [[False] * 3, [True] * 3]

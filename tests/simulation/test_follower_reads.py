@@ -167,17 +167,6 @@ def test_only_a_request_that_accepts_a_follower_in_its_rack_is_redirected_or_ser
     scene.play(script)
 
 
-def test_brokers_of_an_earlier_version_keep_consumers_at_the_leader():
-    scene = Scene(feature_level_max=2)
-
-    async def script():
-        await scene.read()
-        assert await scene.deliver() == "leader"
-        assert (await scene.fetch(scene.leader, 0)).preferred_read_replica == -1
-
-    scene.play(script)
-
-
 def test_a_follower_that_has_closed_its_session_serves_nothing():
     scene = Scene()
 

@@ -2,9 +2,6 @@
 
 from dataclasses import replace
 
-import pytest
-
-from logcluster.core.metadata.feature_levels import JOURNAL_LEVEL
 from logcluster.sim.faults.disk_map import DiskMap
 from logcluster.sim.scenarios import SCENARIOS
 from logcluster.sim.scenarios.stage import StageOptions
@@ -19,16 +16,15 @@ def has_entries(stage):
     return [any(DiskMap(stage.machine(node).disk).journal_entries()) for node in range(3)]
 
 
-@pytest.mark.parametrize("level", [JOURNAL_LEVEL - 1, JOURNAL_LEVEL])
-def test_the_journal_stays_empty_while_a_rollback_is_possible(level):
+def test_small_appends_go_through_the_journal():
     async def script(stage):
         await stage.create_topic("orders", [0, 1, 2])
         await stage.send(await stage.writer(), "orders", 3)
         seen.extend(has_entries(stage))
 
     seen = []
-    assert findings(script, feature_level_max=level) == []
-    assert seen == [level == JOURNAL_LEVEL] * 3
+    assert findings(script) == []
+    assert seen == [True] * 3
 
 
 def test_a_synced_record_makes_the_unsynced_ones_before_it_durable():

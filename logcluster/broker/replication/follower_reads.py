@@ -11,7 +11,6 @@ from typing import Final
 
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.core.metadata.feature_levels import FOLLOWER_READS_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.read_replica import ClientLocation, is_suitable, select_read_replica
 from logcluster.model.probes import probe
@@ -51,7 +50,7 @@ class FollowerReads:
     def redirect(self, leadership: Leadership, client: ClientLocation, fetch_offset: int) -> int | None:
         """Return the follower that serves the client from now on, or None if the leader serves it."""
         image, replica = self._image(), leadership.replica
-        if fetch_offset < replica.log.log_start_offset or not self._is_available(image):
+        if fetch_offset < replica.log.log_start_offset or not self._is_available():
             return None
         follower_id = select_read_replica(
             leadership.state, image.brokers, client, partition=replica.index, fetch_offset=fetch_offset
@@ -75,8 +74,8 @@ class FollowerReads:
             and leader_epoch in {None, following.leader_epoch}
             and is_suitable(image.brokers.get(self._broker_id), registration.in_sync_replicas, client)
             and following.is_connected
-            and self._is_available(image)
+            and self._is_available()
         )
 
-    def _is_available(self, image: MetadataImage) -> bool:
-        return image.feature_level >= FOLLOWER_READS_LEVEL and self._is_enabled() and self._is_metadata_current()
+    def _is_available(self) -> bool:
+        return self._is_enabled() and self._is_metadata_current()

@@ -19,7 +19,6 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import PartitionHost, RemoteReads
 from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.core.metadata.config_keys import INT64_MAX
-from logcluster.core.metadata.feature_levels import FILLERS_LEVEL
 from logcluster.core.metadata.image import EMPTY, MetadataImage, TopicImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
@@ -260,7 +259,6 @@ class HostedPartitions:
             retention_bytes=config.retention_bytes if is_deleted else None,
             max_message_bytes=max(1, config.max_message_bytes),
             tail_cache_bytes_max=min(self._tail_cache_bytes_max, TAIL_CACHE_BYTES_MAX.get(topic, INT64_MAX)),
-            fills_gaps=self.image.feature_level >= FILLERS_LEVEL,
         )
 
     # -- deleting ------------------------------------------------------------------------------------------------

@@ -31,7 +31,6 @@ from logcluster.broker.replication.role_events import log_directory_failed, log_
 from logcluster.broker.replication.streams import LeaderStreams
 from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.config import NodeConfig
-from logcluster.core.metadata.feature_levels import JOURNAL_LEVEL
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.producer_budget import ProducerBudget
@@ -366,7 +365,7 @@ class ReplicaManager:
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """Take the next committed image: delete, create, lead, follow."""
-        if image.feature_level >= JOURNAL_LEVEL and self.log_manager.journal is not None:
+        if self.log_manager.journal is not None:
             self.flusher.use_journal(self.log_manager.journal, self.log_manager.fail, self._scope, self.turn_end)
         self._upkeep.note_role_changes(len(delta.changed_partitions))
         self._roles.on_metadata(image, delta)

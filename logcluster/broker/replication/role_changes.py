@@ -121,7 +121,7 @@ class RoleChanges:
         if self._has_stopped:
             self.taken = image
             return
-        self._change_topics(delta, has_new_level=image.feature_level != before.feature_level)
+        self._change_topics(delta)
         self._events.begin(before, image, len(delta.changed_partitions))
         for registration in delta.changed_partitions:
             self._note_due(registration)
@@ -135,12 +135,11 @@ class RoleChanges:
         if self._has_work:
             self._wake()
 
-    def _change_topics(self, delta: MetadataDelta, *, has_new_level: bool) -> None:
+    def _change_topics(self, delta: MetadataDelta) -> None:
         for topic in delta.removed_topics:
             self._hosted.hide_topic(topic)
             self._later["removed", topic.topic_id] = self._hosted.delete_topic(topic)
-        # The settings of a log also depend on the feature level.
-        for topic_id in self._hosted.image.topics if has_new_level else delta.config_changed_topic_ids:
+        for topic_id in delta.config_changed_topic_ids:
             self._later["config", topic_id] = self._hosted.set_config(topic_id)
         for key in delta.changed_remote_logs:
             self._hosted.update_remote_log(key)

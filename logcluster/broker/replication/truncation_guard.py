@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from logcluster.broker.replication.following import Following
-from logcluster.core.metadata.feature_levels import UNCLEAN_EPOCH_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.follower import FollowerDecision, Refuse, Truncate
 from logcluster.runtime.event_log import get_logger
@@ -18,9 +17,7 @@ def guarded(
     """Return the decision about the leader's response, or a refusal in its place."""
     replica = following.replica
     registration = image.partition(replica.topic_id, replica.index)
-    if registration is None or image.feature_level < UNCLEAN_EPOCH_LEVEL:
-        return decision
-    if replica.config.unclean_leader_election_enable:
+    if registration is None or replica.config.unclean_leader_election_enable:
         return decision
     # A leader that copied a compacted log does not know the epochs whose records were all replaced by later ones.
     covered_offset = min(response.diverging_epoch.end_offset, response.high_watermark)

@@ -83,7 +83,9 @@ class CompactionState:
         ended = [time_ms for time_ms in passed if time_ms + delete_retention_ms <= now_ms]
         for time_ms in ended[:-1]:
             del passed[time_ms]
-        return CompactionState(end_offset, tuple(PassedOffset(offset, time_ms) for time_ms, offset in passed.items()))
+        return CompactionState(
+            end_offset, tuple(PassedOffset(offset, time_ms) for time_ms, offset in passed.items()), is_filled=True
+        )
 
     def truncated(self, offset: int) -> CompactionState:
         """What holds when the log was cut at `offset`."""
@@ -117,14 +119,14 @@ def plan_pass(
     *,
     below_offset: int,
     now_ms: int,
-    fills_gaps: bool = False,
 ) -> CompactionPlan | None:
     """Decide what to compact of the closed `segments`; None when it is not worth a pass.
+
+    A clean part whose gaps a release before 0.14.0 left open is worth a pass by itself.
 
     Args:
         below_offset: of segments that reach it nothing may be removed: their records can still be truncated, or belong
             to open transactions.
-        fills_gaps: passes write fillers. A clean part that has none yet is then worth a pass by itself.
     """
     youngest_ms = now_ms - policy.min_compaction_lag_ms
     end_offset = state.clean_offset
@@ -133,7 +135,7 @@ def plan_pass(
     for segment in segments:
         if segment.next_offset >= below_offset or (policy.min_compaction_lag_ms and segment.newest_ms > youngest_ms):
             break
-        if fills_gaps and not state.is_filled and segment.base_offset < state.clean_offset <= segment.next_offset:
+        if not state.is_filled and segment.base_offset < state.clean_offset <= segment.next_offset:
             is_due = True
         if segment.next_offset <= state.clean_offset:
             clean_bytes += segment.size_bytes

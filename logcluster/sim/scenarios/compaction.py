@@ -7,13 +7,13 @@ from typing import Final
 
 from logcluster.broker.replication import truncation_guard
 from logcluster.broker.replication.compactor import Compactor
-from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.client.client import Client
 from logcluster.core.compaction.selection import Selection
 from logcluster.record.header import iterate_headers
 from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
+from logcluster.storage.compaction import _Output
 from logcluster.storage.recovery import LogRecovery
 
 TOPIC: Final = "profiles"
@@ -282,7 +282,7 @@ SCENARIOS: Final = (
         ablation="gaps-are-filled",
         expected=frozenset({"script-record-moved"}),
         play=_rot_moves_a_record,
-        patch=Patch(Edit(HostedPartitions._log_config, "self.image.feature_level >= FILLERS_LEVEL", "False")),
+        patch=Patch(Edit(_Output.add, "self._put(filler)", "pass")),
         options=replace(OPTIONS, settings={**OPTIONS.settings, "data.tail_cache_bytes_max": 0}),
     ),
 )

@@ -12,7 +12,6 @@ from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import (
     Assignment,
     ConfigRecord,
-    FeatureLevelRecord,
     PartitionChangeRecord,
     PartitionRecord,
     RegisterBrokerRecord,
@@ -42,7 +41,6 @@ class MovingHost:
         self.manager: Any = None
         self.epoch = 0
         self.commit(
-            FeatureLevelRecord(feature_level=3),
             replace(_BROKER, broker_id=2),
             replace(_BROKER, broker_id=3),
             TopicRecord(name="orders", topic_id=TOPIC_ID),

@@ -1,10 +1,12 @@
 """Batches, logs and managers on a simulated disk."""
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
+from support.open_gaps import open_gaps
 
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.record.batch import stamp
@@ -105,3 +107,9 @@ def storage() -> Storage:
 @pytest.fixture
 def batch() -> Callable[..., bytes]:
     return make_batch
+
+
+@pytest.fixture(params=[open_gaps, nullcontext], ids=["open", "filled"])
+def _both_gap_formats(request: pytest.FixtureRequest) -> Iterator[None]:
+    with request.param():
+        yield

@@ -666,6 +666,7 @@ def test_recovery_notices_a_closed_segment_that_overlaps_the_next(storage, batch
 
 
 @pytest.mark.parametrize("crash", ["kill", "lose_power"])
+@pytest.mark.usefixtures("_both_gap_formats")
 def test_a_log_that_ends_after_a_gap_is_recovered_whole(compacted, batch, crash):
     storage = compacted.storage
     compacted.fill(40)
@@ -682,6 +683,7 @@ def test_a_log_that_ends_after_a_gap_is_recovered_whole(compacted, batch, crash)
         assert storage.read_all() == expected
 
 
+@pytest.mark.usefixtures("_both_gap_formats")
 def test_a_kill_before_the_first_gap_is_flushed_is_not_damage(storage, batch):
     storage.log.append(batch(0))
     storage.log.flush()
@@ -698,6 +700,7 @@ def test_a_kill_before_the_first_gap_is_flushed_is_not_damage(storage, batch):
     assert storage.read_all() == expected, "the partition's metadata has caught up"
 
 
+@pytest.mark.usefixtures("_both_gap_formats")
 def test_a_gap_marker_that_an_older_release_did_not_move_is_ignored(compacted, batch):
     storage = compacted.storage
     compacted.fill(40)

@@ -24,7 +24,7 @@ def segments(*sizes: int, newest_ms: int = NOW_MS - 5_000) -> list[SegmentFacts]
 
 
 def end_of_plan(found: list[SegmentFacts], policy: CompactionPolicy, **arguments: int) -> int | None:
-    state = CompactionState(arguments.pop("clean_offset", 0))
+    state = CompactionState(arguments.pop("clean_offset", 0), is_filled=True)
     plan = plan_pass(found, state, policy, below_offset=arguments.get("below_offset", 1_000), now_ms=NOW_MS)
     return None if plan is None else plan.end_offset
 

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from support.open_gaps import open_gaps
 
 from logcluster.model.errors import CorruptLog, StorageFailure
 from logcluster.sim.disk import SimulatedDisk
@@ -240,8 +241,9 @@ def test_a_batch_that_ends_too_early_leaves_nobody_waiting(storage: Any, batch: 
 @pytest.mark.parametrize("look", ["read", "headers"])
 def test_where_offsets_may_be_missing_the_index_says_which_are_not(storage: Any, batch: Any, look: str) -> None:
     storage.config = LogConfig(index_interval_bytes=300, tail_cache_bytes_max=1)
-    for offset in (0, 10, 20, 30):
-        storage.log.append(batch(offset), allow_gap=True)
+    with open_gaps():
+        for offset in (0, 10, 20, 30):
+            storage.log.append(batch(offset), allow_gap=True)
     storage.log.flush()
     storage.flip(2 * len(batch(0)) + 7)
     with pytest.raises(CorruptLog):
@@ -251,6 +253,7 @@ def test_where_offsets_may_be_missing_the_index_says_which_are_not(storage: Any,
             list(storage.log.headers_from(20))
 
 
+@pytest.mark.usefixtures("_both_gap_formats")
 def test_gaps_that_belong_to_the_log_are_read(storage: Any, batch: Any) -> None:
     storage.config = LogConfig(segment_bytes=1_500, index_interval_bytes=500, tail_cache_bytes_max=1)
     offsets = [0, 2, 10, 12, 20, 26, 28, 40, 42, 60]
@@ -278,6 +281,7 @@ def test_gaps_that_belong_to_the_log_are_read(storage: Any, batch: Any) -> None:
     look()
 
 
+@pytest.mark.usefixtures("_both_gap_formats")
 def test_a_gap_inside_of_one_append_is_known_after_a_restart(storage: Any, batch: Any) -> None:
     storage.append()
     storage.log.append(batch(2) + batch(10), allow_gap=True)

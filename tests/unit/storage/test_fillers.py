@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import copy
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from dataclasses import replace
 from typing import Any
 
 import pytest
+from support.open_gaps import open_gaps
 
 from logcluster.core.compaction.plan import CompactionPolicy
 from logcluster.model.epochs import LeaderEpochHistory
@@ -31,8 +32,8 @@ def record(offset: int, *, timestamp_ms: int = NOW_MS, key: bytes | None = None)
     return stamp(data, base_offset=offset, leader_epoch=offset >= 15)
 
 
-def configure(storage: Any, *, fills_gaps: bool = True) -> None:
-    storage.config = replace(storage.config, segment_bytes=700, index_interval_bytes=250, fills_gaps=fills_gaps)
+def configure(storage: Any) -> None:
+    storage.config = replace(storage.config, segment_bytes=700, index_interval_bytes=250)
 
 
 def commit(storage: Any) -> None:
@@ -54,16 +55,16 @@ def compact(storage: Any, ratio: float = 0.0) -> bool:
 
 
 def write_log(storage: Any, history: str) -> None:
-    configure(storage, fills_gaps=history != "upgraded")
+    configure(storage)
     if history == "replicated":
         for offsets in (KEPT[:1], KEPT[1:4], KEPT[4:7], KEPT[7:]):
             storage.log.append(b"".join(map(record, offsets)), allow_gap=True)
     else:
         for offset in range(30):
             storage.log.append(record(offset, key=None if offset in KEPT else b"replaced"))
-        assert compact(storage)
+        with open_gaps() if history == "upgraded" else nullcontext():
+            assert compact(storage)
     if history == "upgraded":
-        configure(storage)
         assert compact(storage, ratio=1.0)
     commit(storage)
 
@@ -216,7 +217,7 @@ def test_a_truncation_removes_the_filler_with_its_batch(storage, offset):
 
 
 def test_a_truncation_does_not_make_a_raised_batch_the_last_one(storage):
-    storage.config = replace(storage.config, index_interval_bytes=1, fills_gaps=True)
+    storage.config = replace(storage.config, index_interval_bytes=1)
     storage.log.append(record(2) + record(3) + record(4), allow_gap=True)
     write_offset(storage, *stored(storage)[-2][:2], 4)
     with pytest.raises(CorruptLog):
@@ -226,7 +227,6 @@ def test_a_truncation_does_not_make_a_raised_batch_the_last_one(storage):
 @pytest.mark.parametrize("written_bytes", [30, 61, 122, 130, 190])
 @pytest.mark.parametrize("is_preallocated", [False, True])
 def test_a_torn_append_leaves_no_filler(storage, written_bytes, is_preallocated):
-    storage.config = replace(storage.config, fills_gaps=True)
     storage.log.append(record(0))
     storage.log.append(record(2**31 + 9), allow_gap=True)  # two fillers, in a new segment
     segment = storage.log.files.segments.active
@@ -252,14 +252,13 @@ def test_a_huge_gap_takes_little_space(storage, gap, count):
 
 
 def test_open_gaps_are_worth_one_pass(storage):
-    configure(storage, fills_gaps=False)
+    configure(storage)
     for offset in range(30):
         storage.log.append(record(offset, key=None if offset in KEPT else b"replaced"))
-    assert compact(storage)
-    assert not compact(storage)
+    with open_gaps():
+        assert compact(storage)
     assert not any(is_filler(header) for _, _, header in stored(storage))
     expected = [header for _, _, header in stored(storage) if header.record_count]
-    configure(storage)
     assert compact(storage)
     assert [header for _, _, header in stored(storage) if header.record_count] == expected
     storage.kill()

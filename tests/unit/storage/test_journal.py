@@ -234,6 +234,7 @@ def test_the_first_batch_of_a_segment_makes_its_name_durable(node):
 
 
 @pytest.mark.parametrize("gap_count", [1, 2])
+@pytest.mark.usefixtures("_both_gap_formats")
 def test_a_gap_is_recorded_before_it_counts(node, batch, gap_count):
     for number in range(gap_count):
         node.log.append(batch(node.log.log_end_offset) + batch(20 + 10 * number), allow_gap=True)

@@ -52,6 +52,7 @@ def test_append_that_does_not_continue_the_log_is_refused_and_writes_nothing(sto
     assert storage.log.log_end_offset == 6
 
 
+@pytest.mark.usefixtures("_both_gap_formats")
 def test_gaps_of_a_compacted_leader_are_kept_over_restarts(storage: Any, batch: Any) -> None:
     storage.append()
     storage.log.append(batch(10), allow_gap=True)

@@ -7,14 +7,15 @@ import os
 import subprocess
 import sys
 import tarfile
-from contextlib import closing
-from dataclasses import dataclass, field, replace
+from contextlib import closing, nullcontext
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from support.authentication.authentication_world import user
 from support.broker.stored_logs import BATCH_SIZE_BYTES, append, append_batch, open_directory, segment_path
+from support.open_gaps import open_gaps
 from typer.testing import CliRunner
 
 from chaos.releases import unpack
@@ -178,11 +179,11 @@ def test_a_dump_continues_after_damage(running) -> None:
     assert [line.get("base_offset", line["type"]) for line in dumped] == ["segment", 4, "invalid", 6, 7]
 
 
-@pytest.mark.parametrize("fills_gaps", [False, True])
-def test_a_dump_shows_a_raised_last_batch_after_a_gap_as_invalid(running, fills_gaps: bool) -> None:
-    running.config = replace(running.config, fills_gaps=fills_gaps)
+@pytest.mark.parametrize("writing", [open_gaps, nullcontext])
+def test_a_dump_shows_a_raised_last_batch_after_a_gap_as_invalid(running, writing) -> None:
     data = stamp(build_batch([(1, None, b"v", [])]), base_offset=20, leader_epoch=running.leader_epochs.latest)
-    running.append(data, allow_gap=True)
+    with writing():
+        running.append(data, allow_gap=True)
     path = running.files.segments.active.path
     *_, before, last = [line for line in lines("dump-segment", running.directory) if line["type"] == "batch"]
     assert (before["base_offset"], last["base_offset"]) == (9, 20)
