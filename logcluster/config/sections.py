@@ -76,8 +76,7 @@ class NodeSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """A controller votes in the metadata quorum; a broker hosts partitions. At least one role is required. `"auto"`
     takes the roles from `quorum.voters`."""
     gateway: bool = False
-    """Whether this broker only serves clients, and never hosts a replica. It cannot have the controller role. Requires
-    feature level 3."""
+    """Whether this broker only serves clients, and never hosts a replica. It cannot have the controller role."""
     rack: str = ""
     """Name of the rack or zone. The replicas of a partition are placed in different racks where possible."""
     machine: str = ""
@@ -317,7 +316,7 @@ class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """How often the controller returns leadership to preferred replicas that are in sync."""
     replicas_per_user_max: ClusterWide[Annotated[int, Meta(ge=1)]] = 3_000
     """Maximum number of replicas per broker, on average, of the topics that one user has created. Users with `alter`
-    on the cluster have no limit. Requires feature level 4."""
+    on the cluster have no limit."""
     follower_reads: Dynamic[bool] = True
     """Whether consumers that have a rack read from an in-sync follower with the same `node.rack`. If false, this broker
     neither sends consumers to a follower nor serves them as one."""

@@ -44,7 +44,6 @@ from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.share_groups import ShareGroupAdmin
 from logcluster.broker.requests.share_offsets import ShareOffsetAdmin
 from logcluster.config.sections import GroupsSection, KafkaSection
-from logcluster.core.metadata.feature_levels import NEGATIVE_OFFSETS_LEVEL, TRANSACTIONS_LEVEL
 from logcluster.metrics.node_sources import kafka_source
 from logcluster.metrics.requests import RequestMeasures
 from logcluster.model.caller import Caller
@@ -77,7 +76,6 @@ class Kafka(ClientPort):
             broker_id=context.node_id,
             authentication=context.authentication.authenticator,
             access=context.access,
-            has_transactions=lambda: context.image().feature_level >= TRANSACTIONS_LEVEL,
         )
         super().__init__(context, listener)
         context.isolation.on_cut_off = listener.close_connections  # that makes clients refresh their metadata
@@ -169,12 +167,9 @@ class Kafka(ClientPort):
         members, all_queues = group_component.share_members, queue_component.everywhere
         shares = ShareGroupAdmin(members, all_queues, access=access)
 
-        def allows_negative() -> bool:
-            return context.image().feature_level >= NEGATIVE_OFFSETS_LEVEL
-
         for requests in (
             CoordinatorRequests(brokers, groups=groups, transactions=transactions, queues=queues),
-            GroupOffsetRequests(groups, allows_negative=allows_negative),
+            GroupOffsetRequests(groups),
             GroupAdminRequests(groups, shares),
             ClassicGroupRequests(groups),
             self._consumer_groups(groups),
@@ -186,7 +181,7 @@ class Kafka(ClientPort):
                 ids=ProducerIdRequests(context.producer_ids, access=access),
                 new_instance_id=lambda: random_id().hex(),
             ),
-            TransactionalOffsetRequests(groups, allows_negative=allows_negative),
+            TransactionalOffsetRequests(groups),
             TransactionAdminRequests(transactions, ProducerRequests(context.replicas, access=access)),
         ):
             yield from requests.served()

@@ -19,7 +19,7 @@ from logcluster.config.dynamic import all_settings
 from logcluster.config.sections import Scope
 from logcluster.config.values import section_types
 from logcluster.core.metadata.config_keys import INT64_MAX, ConfigKey
-from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS, GROUP_CONFIG_LEVEL
+from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.core.metadata.topic_defaults import TOPIC_KEYS
 from scripts.reference import table
@@ -44,8 +44,8 @@ def sections() -> dict[str, str]:
         "topic defaults": table(
             ("Cluster setting", "Topic setting"), ((f"`{name}`", f"`{key}`") for name, key in TOPIC_KEYS.items())
         ),
-        "topic settings": table(HEADER, _stored_rows(CONFIG_KEYS, base_level=1)),
-        "group settings": table(HEADER, _stored_rows(GROUP_CONFIG_KEYS, base_level=GROUP_CONFIG_LEVEL)),
+        "topic settings": table(HEADER, _stored_rows(CONFIG_KEYS)),
+        "group settings": table(HEADER, _stored_rows(GROUP_CONFIG_KEYS)),
     }
 
 
@@ -120,11 +120,12 @@ def _readable(key: str, value: int) -> str:
     return ""
 
 
-def _stored_rows(keys: Mapping[str, ConfigKey], *, base_level: int) -> Iterator[tuple[str, ...]]:
+def _stored_rows(keys: Mapping[str, ConfigKey]) -> Iterator[tuple[str, ...]]:
     for name, key in keys.items():
-        description = key.description
-        if key.feature_level > base_level:
-            older = " or ".join(sorted(key.older_values or ()))
-            subject = f"Values other than {older} require" if older else "Requires"
-            description += f" {subject} feature level {key.feature_level}."
-        yield f"`{name}`", key.parse.type_name, _default(name, key.parse(key.default)), key.parse.allowed, description
+        yield (
+            f"`{name}`",
+            key.parse.type_name,
+            _default(name, key.parse(key.default)),
+            key.parse.allowed,
+            key.description,
+        )

@@ -16,7 +16,6 @@ import pytest_asyncio
 import logcluster
 from logcluster import sync
 from logcluster.client.connections import call
-from logcluster.core.metadata.group_config import GROUP_CONFIG_LEVEL
 from logcluster.model.ids import TopicPartition
 from logcluster.testing import Cluster
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
@@ -168,8 +167,6 @@ async def group_settings(client: logcluster.Client, broker_id: int, group: str) 
 
 async def test_settings_of_groups_are_known_to_every_broker_and_outlive_a_restart(cluster: Cluster) -> None:
     async with cluster.client() as client, asyncio.timeout(100):
-        while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < GROUP_CONFIG_LEVEL:
-            await asyncio.sleep(0.05)
         await client.admin.alter_group_config("jobs", set={"queue.paused": True, "queue.in.flight.max": 5})
         await client.admin.alter_group_config("jobs", set={"queue.in.flight.max": 6}, unset=["queue.paused"])
         for key, value in (

@@ -32,7 +32,7 @@ from logcluster.core.controller.requests import (
     NewTopic,
     RegisterBroker,
 )
-from logcluster.core.metadata.feature_levels import MOVES_LEVEL, UNFINISHED_CHANGES_LEVEL
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import LogClusterError
@@ -43,8 +43,6 @@ NAMES = st.sampled_from(["a", "b", "c"])
 
 
 class ControllerModel(RuleBasedStateMachine):
-    feature_level = UNFINISHED_CHANGES_LEVEL
-
     @initialize(seed=st.integers(0, 2**32), trust=st.booleans(), changes_max=st.sampled_from([1, 2, 500]))
     def start(self, seed, trust, changes_max):
         self.random = Random(seed)
@@ -64,7 +62,7 @@ class ControllerModel(RuleBasedStateMachine):
         self.committed_image = EMPTY
         self.controller = Controller(EMPTY, config=self.config, random=self.random, now_ms=0)
         self.index += 1
-        level = (FeatureLevelRecord(feature_level=self.feature_level),)
+        level = (FeatureLevelRecord(feature_level=FEATURE_LEVEL_MAX),)
         self.controller.replay(level, index=self.index, term=1)
         self.log.append((self.index, level))
         for broker_id in range(3):
@@ -79,7 +77,7 @@ class ControllerModel(RuleBasedStateMachine):
             return None
         if result.records:
             self.index += 1
-            payload = encode_batch(result.records, feature_level=self.feature_level)
+            payload = encode_batch(result.records, feature_level=FEATURE_LEVEL_MAX)
             assert decode_batch(payload) == result.records
             delta = self.controller.replay(result.records, index=self.index, term=1)
             self.log.append((self.index, result.records))
@@ -144,7 +142,6 @@ class ControllerModel(RuleBasedStateMachine):
                 http_port=3,
                 rack=f"r{broker_id % 2}",
                 previous_broker_epoch=before.broker_epoch if clean and before is not None else None,
-                feature_level_max=self.feature_level,
             )
         )
 
@@ -351,8 +348,6 @@ class ControllerModel(RuleBasedStateMachine):
 
 class MovingControllerModel(ControllerModel):
     """The same with moves. A removed replica loses its records, so the check of elections covers the moves too."""
-
-    feature_level = MOVES_LEVEL
 
     def __init__(self):
         super().__init__()

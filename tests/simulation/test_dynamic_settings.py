@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from logcluster.config.dynamic import with_values
-from logcluster.model.errors import DiskFull, InvalidConfig, LogClusterError, NotFound, UnsupportedVersion
+from logcluster.model.errors import DiskFull, InvalidConfig, LogClusterError, NotFound
 from logcluster.sim.world import World, WorldOptions
 
 DAY_MS = 86_400_000
@@ -145,15 +145,6 @@ def test_a_refused_change_stores_nothing_and_its_audit_event_has_no_secret(caplo
         assert "alter_settings" in event and "refused" in event and "hunter2" not in event
 
     play(script)
-
-
-def test_below_feature_level_3_settings_are_shown_but_not_changed():
-    async def script(world, client):
-        with pytest.raises(UnsupportedVersion, match="feature level 3"):
-            await client.admin.alter_settings({"log.level": "debug"})
-        assert (await client.admin.describe_settings("log.level")).settings["log.level"].nodes[0].value == "info"
-
-    play(script, feature_level_max=2)
 
 
 def test_shorter_intervals_start_retention_and_compaction_without_waiting_for_the_old_ones():

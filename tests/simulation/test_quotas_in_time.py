@@ -11,7 +11,6 @@ from grpc.aio import AioRpcError
 
 from logcluster.client.client import Client
 from logcluster.client.context import ClientOptions
-from logcluster.core.metadata.feature_levels import RIGHTS_LEVEL
 from logcluster.model.errors import Overloaded, StorageQuotaExceeded
 from logcluster.model.rights import (
     CONNECTION_CREATION_RATE,
@@ -39,8 +38,6 @@ def play(script: Callable[[World, Client], Awaitable[None]], *, brokers: int = 1
         await world.start()
         async with world.connect(world.driver) as client:
             await client.admin.create_topic("t", partitions=1)
-            while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < RIGHTS_LEVEL:
-                await world.sleep_ms(50)
             await client.admin.set_quotas({QuotaKey(user=""): {PRODUCER_BYTE_RATE: RATE, CONSUMER_BYTE_RATE: RATE}})
             await script(world, client)
 

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from logcluster.config import load
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig, validate_overrides
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.ids import Endpoint
@@ -92,4 +91,4 @@ def test_topic_settings_parse_to_fields_of_the_same_names() -> None:
 )
 def test_a_bad_topic_setting_is_named(name: str, value: str) -> None:
     with pytest.raises(InvalidConfig, match=name):
-        validate_overrides({name: value}, feature_level=FEATURE_LEVEL_MAX)
+        validate_overrides({name: value})

@@ -38,21 +38,12 @@ class ApiVersions:
     Args:
         apis: all supported APIs other than ApiVersions.
         cluster_id: the id of this broker's cluster.
-        has_transactions: whether every broker of the cluster supports transactions.
     """
 
-    def __init__(
-        self, apis: Iterable[Api], *, cluster_id: str, broker_id: int, has_transactions: Callable[[], bool]
-    ) -> None:
+    def __init__(self, apis: Iterable[Api], *, cluster_id: str, broker_id: int) -> None:
         listed = sorted([API_VERSIONS, *apis])
         versions = range(API_VERSIONS.version_max + 1)
-        self._answers = {version: _answer(listed, version) for version in versions}
-        self._with_transactions = {
-            version: _answer(listed, version, features=_features())
-            for version in versions
-            if version >= API_VERSIONS.flexible_from
-        }
-        self._has_transactions = has_transactions
+        self._answers = {version: _answer(listed, version, features=_features()) for version in versions}
         # A client that is too new finds out with which version to ask (KIP-511).
         self._answers[UNKNOWN_VERSION] = _answer(listed, 0, error_code=UnsupportedVersion.code)
         self._misrouted = _answer([], WITH_BROKER, error_code=REBOOTSTRAP_REQUIRED)
@@ -71,8 +62,6 @@ class ApiVersions:
         if request.version >= WITH_BROKER and _meant(request) not in (None, self._this_broker):
             # An address that has changed hands, perhaps to another cluster (KIP-1242).
             answer((self._misrouted,))
-        elif request.version in self._with_transactions and self._has_transactions():
-            answer((self._with_transactions[request.version],))
         else:
             answer((self._answers[request.version],))
 

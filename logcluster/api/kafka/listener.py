@@ -41,7 +41,6 @@ class KafkaListener(ClientListener):
         served: the APIs other than ApiVersions, with their handlers.
         cluster_id: the id of this broker's cluster; clients that expect another one get an error.
         authentication: authenticates SASL clients; None disables SASL.
-        has_transactions: see `ApiVersions`.
     """
 
     def __init__(
@@ -54,7 +53,6 @@ class KafkaListener(ClientListener):
         broker_id: int,
         access: Access,
         authentication: Authentication | None = None,
-        has_transactions: Callable[[], bool] = bool,
     ) -> None:
         super().__init__(accept, services, RULES)
         self.served = {one.api.key: one for one in served}
@@ -66,7 +64,6 @@ class KafkaListener(ClientListener):
             (one.api for one in self.served.values()),
             cluster_id=cluster_id,
             broker_id=broker_id,
-            has_transactions=has_transactions,
         )
         self.served[versions.served().api.key] = versions.served()
         self.measures: dict[int, CallMeasure] = {}

@@ -17,7 +17,6 @@ from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.core.balance.inputs import BalanceSettings
 from logcluster.core.balance.plan import PlanOptions
 from logcluster.core.controller.balance_requests import DecommissionBroker, RebalanceCluster
-from logcluster.core.metadata.feature_levels import MOVES_LEVEL
 from logcluster.core.metadata.registrations import replica_hosts
 from logcluster.model.balance import BalancePlan, BalanceStatus, BlockCause
 from logcluster.model.errors import InvalidRequest, LogClusterError, NotController
@@ -75,7 +74,7 @@ class Balancer:
 
     def _has_work(self) -> bool:
         controller, settings = self._driver.controller, self._settings()
-        if controller is None or controller.image.feature_level < MOVES_LEVEL:
+        if controller is None:
             return False
         intents = controller.image.balance
         is_automatic = settings.on_new_broker or settings.full_disk_percent or settings.dead_broker_timeout_ms

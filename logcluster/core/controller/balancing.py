@@ -25,7 +25,6 @@ from logcluster.core.controller.requests import RegisterBroker, Result
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState
 from logcluster.core.metadata.balance_intents import BalanceIntents, Decommission
-from logcluster.core.metadata.feature_levels import MOVES_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.records import (
     BalanceRecord,
@@ -72,13 +71,11 @@ class Balancing:
         """Decide a request.
 
         Raises:
-            UnsupportedVersion: the cluster's feature level is too low.
             NotFound: there is no such broker.
             InvalidRequest: the request does not fit the state of the broker, or its throttle is negative.
         """
         if isinstance(request, AdvanceBalance):
             return Result(records=tuple(self._advance(request)), response=None)
-        self._state.image.check_feature_level(MOVES_LEVEL, "decommissions and rebalances")
         if (throttle := request.throttle_bytes_per_second or 0) < 0:
             raise InvalidRequest(f"the throttle must not be negative, but is {throttle}", hint="use 0 for no limit")
         records = self._rebalance(request) if isinstance(request, RebalanceCluster) else self._decommission(request)

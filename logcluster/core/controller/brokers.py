@@ -38,7 +38,6 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
-from logcluster.core.metadata.feature_levels import EXTERNAL_ADDRESSES_LEVEL, MACHINES_LEVEL
 from logcluster.core.metadata.image_records import registration_record
 from logcluster.core.metadata.records import (
     BrokerChangeRecord,
@@ -233,14 +232,14 @@ class Brokers:
         return Result(records=tuple(records), response=response, more=more)
 
     def _note_machine(self, broker: BrokerRegistration, machine: str) -> list[MetadataRecord]:
-        """Write down where a broker runs, as soon as every node can read that."""
-        if machine == broker.machine or self._state.image.feature_level < MACHINES_LEVEL:
+        """Record a changed machine name."""
+        if machine == broker.machine:
             return []
         return [BrokerChangeRecord(broker_id=broker.broker_id, broker_epoch=broker.broker_epoch, machine=machine)]
 
     def _note_external(self, broker: BrokerRegistration, external: ExternalAddress) -> list[MetadataRecord]:
-        """Record a changed external address. Heartbeats carry it, so it takes effect as soon as the level allows."""
-        if external == broker.external or self._state.image.feature_level < EXTERNAL_ADDRESSES_LEVEL:
+        """Record a changed external address."""
+        if external == broker.external:
             return []
         return [BrokerChangeRecord(broker_id=broker.broker_id, broker_epoch=broker.broker_epoch, external=external)]
 

@@ -33,12 +33,10 @@ from logcluster.core.controller.partitions import (
 from logcluster.core.controller.requests import BulkChangePurpose, ContinueSweep
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
-from logcluster.core.metadata.feature_levels import UNFINISHED_CHANGES_LEVEL
 from logcluster.core.metadata.records import MetadataRecord, PartitionChangeRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import is_internal
-from logcluster.model.limits import PARTITIONS_PER_CLUSTER_MAX
 from logcluster.model.probes import probe
 from logcluster.model.replica_reports import ReplicaReport
 
@@ -155,16 +153,10 @@ class BulkChanges:
     def take_step(self, purpose: BulkChangePurpose, broker_id: int) -> list[MetadataRecord]:
         """Go on with a change that is under way."""
         bulk_change = self._bulk_changes[purpose, broker_id]
-        records = bulk_change.take_step(self._state, changes_max=self._changes_per_step())
+        records = bulk_change.take_step(self._state, changes_max=self._changes_max)
         if bulk_change.is_over:
             del self._bulk_changes[purpose, broker_id]
         return records
-
-    def _changes_per_step(self) -> int:
-        """A controller of the first release would not finish what another one leaves: for it, all is one entry."""
-        if self._state.image.feature_level < UNFINISHED_CHANGES_LEVEL:
-            return PARTITIONS_PER_CLUSTER_MAX
-        return self._changes_max
 
     def _begin(self, purpose: BulkChangePurpose, broker_id: int, bulk_change: BulkChange) -> list[MetadataRecord]:
         self._bulk_changes[purpose, broker_id] = bulk_change
@@ -224,7 +216,7 @@ class BulkChanges:
 
     def _led_first(self, broker_id: int) -> Iterator[PartitionKey | None]:
         """All that a broker hosts; where that takes several entries, what waits for a leader comes first."""
-        if self._state.hosted_count(broker_id) > self._changes_per_step():
+        if self._state.hosted_count(broker_id) > self._changes_max:
             yield from self._led_by(broker_id)
         yield from self._state.hosted_keys(broker_id)
 

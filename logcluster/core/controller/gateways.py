@@ -6,26 +6,18 @@ from collections.abc import Iterable, Mapping
 
 from logcluster.core.controller.requests import RegisterBroker
 from logcluster.core.controller.state import ControllerState
-from logcluster.core.metadata.feature_levels import GATEWAYS_LEVEL
 from logcluster.core.metadata.registrations import BrokerRegistration
-from logcluster.model.errors import InvalidConfig, InvalidReplicaAssignment, InvalidRequest
+from logcluster.model.errors import InvalidConfig, InvalidReplicaAssignment
 
 
 def check_gateway_registration(state: ControllerState, request: RegisterBroker) -> None:
     """Check that a broker that wants to be a gateway can be one.
 
     Raises:
-        InvalidRequest: the feature level is too low. The broker asks again, because a new cluster soon raises it.
         InvalidConfig: the broker has replicas. It stops.
     """
     if not request.is_gateway:
         return
-    if state.image.feature_level < GATEWAYS_LEVEL:
-        raise InvalidRequest(
-            f"node.gateway requires feature level {GATEWAYS_LEVEL}, but the cluster is at level "
-            f"{state.image.feature_level}",
-            hint="upgrade all nodes, then run `logcluster cluster upgrade`",
-        )
     if count := state.hosted_count(request.broker_id):
         raise InvalidConfig(
             f"broker {request.broker_id} cannot become a gateway, because it hosts "

@@ -38,7 +38,6 @@ def alter_group_config(request: AlterGroupConfig, image: MetadataImage, partitio
         image.group_config(group),
         set_values=values,
         unset_keys=request.unset_keys,
-        feature_level=image.feature_level,
     )
     names_topic = DEAD_LETTER_TOPIC_KEY in (*values, *request.unset_keys)
     if names_topic and author != image.group_config(group).get(DEAD_LETTER_AUTHOR_KEY):

@@ -12,7 +12,6 @@ from logcluster.core.controller.requests import ImpairBroker, Result
 from logcluster.core.controller.state import ControllerState
 from logcluster.core.health.culprit import culprit, describe, harmful
 from logcluster.core.health.evidence import Symptom
-from logcluster.core.metadata.feature_levels import IMPAIRMENTS_LEVEL
 from logcluster.core.metadata.records import BrokerChangeRecord
 from logcluster.core.metadata.registrations import replica_hosts
 
@@ -64,6 +63,6 @@ class Impairments:
 
     def _can_be_replaced(self, broker_id: int) -> bool:
         image = self._state.image
-        if broker_id not in image.brokers or image.feature_level < IMPAIRMENTS_LEVEL:
+        if broker_id not in image.brokers:
             return False
         return any(one.is_active and one.broker_id != broker_id for one in replica_hosts(image.brokers).values())

@@ -32,7 +32,6 @@ from logcluster.core.controller.requests import Result
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
 from logcluster.core.controller.throttle_settings import configured_throttle
-from logcluster.core.metadata.feature_levels import MOVES_LEVEL
 from logcluster.core.metadata.records import Assignment, MetadataRecord, PartitionChangeRecord
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 from logcluster.model.errors import (
@@ -239,14 +238,12 @@ class Reassignments:
         """Decide the next step of a request.
 
         Raises:
-            UnsupportedVersion: the cluster's feature level is too low.
             InvalidRequest: the request is too large, repeats a partition, or has an invalid throttle.
         """
         return self._complete(request) if isinstance(request, CompleteMoves) else self._alter(request)
 
     def _alter(self, request: AlterReassignments) -> Result:
         if not request.done:
-            self._state.image.check_feature_level(MOVES_LEVEL, "partition moves")
             _check_request(request)
         live = self._live()
         records: list[MetadataRecord] = []

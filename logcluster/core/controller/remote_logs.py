@@ -10,7 +10,6 @@ from dataclasses import replace
 
 from logcluster.core.controller.requests import CommitRemoteLog, CommitRemoteLogResult, Result
 from logcluster.core.controller.state import ControllerState
-from logcluster.core.metadata.feature_levels import TIERING_LEVEL
 from logcluster.model.errors import (
     FencedLeaderEpoch,
     InvalidRequest,
@@ -50,7 +49,6 @@ def _check_leader(request: CommitRemoteLog, state: ControllerState) -> None:
 
 
 def _check_change(request: CommitRemoteLog, current: RemoteLog, merged: RemoteLog, state: ControllerState) -> None:
-    state.image.check_feature_level(TIERING_LEVEL, "tiered topics")
     topic_id = request.proposal.topic_id
     if merged.end_offset > current.end_offset and not state.config_of(topic_id).remote_storage_enable:
         # The topic may be compacted by now.

@@ -33,12 +33,6 @@ from logcluster.core.controller.rights_requests import (
 )
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState
-from logcluster.core.metadata.feature_levels import (
-    ACCESS_KEYS_LEVEL,
-    MQTT_ACLS_LEVEL,
-    RIGHTS_LEVEL,
-    VERBATIM_PASSWORDS_LEVEL,
-)
 from logcluster.core.metadata.records import (
     AclRecord,
     BlockedCertificateRecord,
@@ -75,7 +69,7 @@ from logcluster.model.limits import (
 )
 from logcluster.model.principals import UserIndex
 from logcluster.model.probes import probe
-from logcluster.model.rights import Acl, ResourceType, ScramVerifier, User
+from logcluster.model.rights import Acl, ScramVerifier, User
 from logcluster.model.rights_checks import (
     check_acl,
     check_fingerprint,
@@ -129,11 +123,9 @@ class Rights:
         """Decide what a request changes.
 
         Raises:
-            UnsupportedVersion: some nodes know no rights.
             UserNotFound, UserExists, UnacceptableCredential, UnsupportedSaslMechanism, InvalidRequest, Overloaded,
             NotReady: as the handlers say.
         """
-        self._state.image.check_feature_level(RIGHTS_LEVEL, "users and ACLs")
         match request:
             case CreateUser():
                 return self._create_user(request, now_ms=now_ms, index=index)
@@ -158,7 +150,7 @@ class Rights:
 
     def _create_user(self, request: CreateUser, *, now_ms: int, index: int) -> Result:
         check_user_name(request.name)
-        verifiers = _checked_verifiers(request.name, request.verifiers, self._state.image.feature_level)
+        verifiers = _checked_verifiers(request.name, request.verifiers)
         roles = _checked_roles(request.roles)
         known = self._users.find(self._rights.users, request.name)
         if known is not None:
@@ -224,7 +216,7 @@ class Rights:
     def _alter_user(self, request: AlterUser, *, index: int) -> Result:
         user = self._find(request.name)
         verifiers = {verifier.mechanism: verifier for verifier in user.verifiers}
-        changed = _checked_verifiers(request.name, request.verifiers, self._state.image.feature_level)
+        changed = _checked_verifiers(request.name, request.verifiers)
         if {verifier.mechanism for verifier in changed} & {*request.remove_mechanisms}:
             raise InvalidRequest("a request cannot both set and remove the password for the same mechanism")
         verifiers.update((verifier.mechanism, verifier) for verifier in changed)
@@ -266,7 +258,6 @@ class Rights:
         return Result(records=(RemoveUserRecord(name=user.name),), response=None)
 
     def _change_access_keys(self, request: AccessKeyRequest) -> Result:
-        self._state.image.check_feature_level(ACCESS_KEYS_LEVEL, "access keys")
         if isinstance(request, AddAccessKey):
             return add_key(self._find(request.user), request.key, self._rights.users)
         if isinstance(request, DeleteAccessKey):
@@ -293,7 +284,7 @@ class Rights:
         for acl in map(self._rights.resolved_acl, request.acls):
             error: LogClusterError | None = None
             try:
-                self._check_acl(acl)
+                check_acl(acl)
                 if acl not in self._rights.acls and acl not in added:
                     if len(self._rights.acls) + len(added) >= ACLS_MAX:
                         raise Overloaded(
@@ -306,11 +297,6 @@ class Rights:
                 error = refusal
             results.append(error)
         return Result(records=tuple(AclRecord(acl=acl) for acl in added), response=tuple(results))
-
-    def _check_acl(self, acl: Acl) -> None:
-        check_acl(acl)
-        if acl.resource_type is ResourceType.MQTT_TOPIC:
-            self._state.image.check_feature_level(MQTT_ACLS_LEVEL, "ACLs on MQTT topics")
 
     def _delete_acls(self, request: DeleteAcls) -> Result:
         _check_count(len(request.filters), ACLS_PER_REQUEST_MAX, "filters")
@@ -401,7 +387,7 @@ class Rights:
                 raise InvalidRequest("the cluster has no users, so one of the imported users must be a super user")
             self._check_nodes(request.voters, now_ms)
         for acl in request.acls:
-            self._check_acl(acl)
+            check_acl(acl)
         for key, name, value in request.quotas:
             check_quota(key, name, value)
         for fingerprint in request.certificates:
@@ -472,7 +458,7 @@ class Rights:
                 raise InvalidRequest(f"user {request.name!r} is listed twice")
             user = User(
                 name=request.name,
-                verifiers=_checked_verifiers(request.name, request.verifiers, self._state.image.feature_level),
+                verifiers=_checked_verifiers(request.name, request.verifiers),
                 is_super=request.is_super,
                 roles=_checked_roles(request.roles),
                 credentials_epoch=index,
@@ -489,7 +475,6 @@ class Rights:
             elif replace(known, credentials_epoch=index, access_keys=user.access_keys) != user:
                 kept.append(known.name)
         if any(user.access_keys for user in users.values()):
-            self._state.image.check_feature_level(ACCESS_KEYS_LEVEL, "access keys")
             check_keys(users.values(), self._rights.users)
         return list(users.values()), kept
 
@@ -512,7 +497,7 @@ def _check_count(count: int, count_max: int, what: str) -> None:
         raise InvalidRequest(f"the request has {count} {what}; the limit is {count_max}")
 
 
-def _checked_verifiers(name: str, verifiers: Iterable[ScramVerifier], feature_level: int) -> tuple[ScramVerifier, ...]:
+def _checked_verifiers(name: str, verifiers: Iterable[ScramVerifier]) -> tuple[ScramVerifier, ...]:
     by_mechanism: dict[str, ScramVerifier] = {}
     if verifiers and not scram.is_name(name):
         raise UnacceptableCredential(
@@ -524,11 +509,7 @@ def _checked_verifiers(name: str, verifiers: Iterable[ScramVerifier], feature_le
         check_verifier(verifier)
         if verifier.mechanism in by_mechanism:
             raise UnacceptableCredential(f"the request has two verifiers for {verifier.mechanism}")
-        by_mechanism[verifier.mechanism] = (
-            verifier
-            if feature_level >= VERBATIM_PASSWORDS_LEVEL
-            else replace(verifier, verbatim_stored_key=b"", verbatim_server_key=b"")
-        )
+        by_mechanism[verifier.mechanism] = verifier
     return tuple(by_mechanism[mechanism] for mechanism in sorted(by_mechanism))
 
 

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from logcluster.core.controller.requests import AlterSettings, AlterSettingsResult, Result
 from logcluster.core.controller.topic_defaults import PartitionChanges, with_consequences
-from logcluster.core.metadata.feature_levels import NODE_SETTINGS_LEVEL, TOPIC_DEFAULTS_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.records import NodeSettingRecord
-from logcluster.core.metadata.topic_defaults import TOPIC_KEYS
 from logcluster.model.errors import NotFound
 
 
@@ -17,15 +15,10 @@ def alter_settings(
     """Set and unset values atomically.
 
     Raises:
-        UnsupportedVersion: a value is to be set, but not every node supports dynamic settings.
         NotFound: there is no such node.
         InvalidConfig: see `with_consequences`.
     """
     node_id, stored = request.node_id, image.settings_of(request.node_id)
-    if request.set_values.keys() & TOPIC_KEYS.keys():
-        image.check_feature_level(TOPIC_DEFAULTS_LEVEL, "cluster-wide topic defaults")
-    if request.set_values:
-        image.check_feature_level(NODE_SETTINGS_LEVEL, "dynamic settings")
     node_ids = sorted({*image.brokers, *request.voter_ids})
     # The overrides of a controller that has left the quorum can still be removed.
     if node_id is not None and node_id not in node_ids and (request.set_values or not stored):

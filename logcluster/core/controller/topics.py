@@ -29,7 +29,6 @@ from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.controller.user_shares import remaining_topic_config_bytes, settings_refusal, topic_config_bytes
 from logcluster.core.metadata.config_keys import config_changes
-from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import TopicImage
 from logcluster.core.metadata.inert_configs import check_flush_settings
 from logcluster.core.metadata.named_queues import check_changed_keys, check_leader_epoch, refuse_named_queue
@@ -170,9 +169,8 @@ class Topics:
                 self._place(count, self._replication_factor(topic.replication_factor)),
                 items_per_step=PARTITIONS_PER_STEP,
             )
-        named = TopicRecord(name=topic.name, topic_id=TopicId(self._random.randbytes(16)))
-        self._state.image.check_feature_level(level_needed(named), f"topics with names like {topic.name!r}")
-        topic_id, records = named.topic_id, list[MetadataRecord]([named])
+        topic_id = TopicId(self._random.randbytes(16))
+        records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=topic_id)]
         records += yield from collect(
             self._partition_records(topic_id, 0, assignments), items_per_step=PARTITIONS_PER_STEP
         )
@@ -180,8 +178,7 @@ class Topics:
         return records, assignments
 
     def _config_of_new(self, topic: NewTopic) -> dict[str, str]:
-        feature_level = self._state.image.feature_level
-        validate_overrides(topic.config, feature_level=feature_level)
+        validate_overrides(topic.config)
         check_queue_settings(topic.config)
         check_flush_settings(topic.config)
         config = self._state.image.settings_with(topic.name, topic.config)
@@ -189,7 +186,7 @@ class Topics:
         if config.remote_storage_enable:
             self._require_object_store()
         if is_internal(topic.name):
-            return {**topic.config, **settings_of_internal_topics(feature_level)}
+            return {**topic.config, **settings_of_internal_topics()}
         return dict(topic.config)
 
     def _require_object_store(self) -> None:
@@ -409,7 +406,6 @@ class Topics:
             topic.config,
             set_values=request.set_values,
             unset_keys=request.unset_keys,
-            feature_level=self._state.image.feature_level,
         )
         if is_internal(topic.name):
             check_internal_settings(topic.name, changes)

@@ -180,28 +180,17 @@ def unknown_key(keys: Mapping[str, ConfigKey], owner: str, name: str) -> Invalid
     return InvalidConfig(f"unknown {owner} setting {name!r}", hint=hint, key=name)
 
 
-def check_overrides(
-    keys: Mapping[str, ConfigKey], owner: str, overrides: Mapping[str, str], *, feature_level: int
-) -> None:
+def check_overrides(keys: Mapping[str, ConfigKey], owner: str, overrides: Mapping[str, str]) -> None:
     """Check every key and value that somebody asks for.
 
     Args:
         owner: as for `parse_value`.
-        feature_level: of the cluster at present.
 
     Raises:
-        InvalidConfig: names the first key that is unknown or newer than the level, or whose value is not allowed.
+        InvalidConfig: names the first key that is unknown or whose value is not allowed.
     """
     for name in sorted(overrides):
         parse_value(keys, owner, name, overrides[name])
-        needed = keys[name].level_of(overrides[name])
-        if needed > feature_level:
-            raise InvalidConfig(
-                f"{name} requires feature level {needed}, but the cluster is at level {feature_level}",
-                hint="run `logcluster cluster upgrade --dry-run` to see which nodes must be upgraded first",
-                key=name,
-                feature_level=feature_level,
-            )
 
 
 def config_changes(
@@ -211,7 +200,6 @@ def config_changes(
     *,
     set_values: Mapping[str, str],
     unset_keys: Iterable[str],
-    feature_level: int,
 ) -> dict[str, str | None]:
     """What a request changes in the overrides that somebody has: new values by key, None for those taken back.
 
@@ -230,7 +218,7 @@ def config_changes(
     for key in unset:
         if key not in keys and key not in config:
             raise unknown_key(keys, owner, key)
-    check_overrides(keys, owner, set_values, feature_level=feature_level)
+    check_overrides(keys, owner, set_values)
     changes: dict[str, str | None] = {
         key: set_values[key] for key in sorted(set_values) if config.get(key) != set_values[key]
     }

@@ -8,7 +8,6 @@ from typing import Final
 from logcluster.core.metadata.config_keys import INT64_MAX, ConfigKey, ConfigValue, Parser, boolean, choice, integer
 from logcluster.model.errors import InvalidConfig
 
-INERT_CONFIGS_LEVEL: Final = 4
 _INT32_MAX: Final = 2**31 - 1
 _DEFINITIONS: Final[Mapping[str, tuple[str, Parser[ConfigValue]]]] = {
     "compression.gzip.level": ("-1", integer(-1, 9)),
@@ -33,7 +32,6 @@ INERT_KEYS: Final[Mapping[str, ConfigKey]] = {
         default=default,
         parse=parse,
         description="Stored for Kafka's tools. It has no effect.",
-        feature_level=INERT_CONFIGS_LEVEL,
     )
     for name, (default, parse) in _DEFINITIONS.items()
 }

@@ -25,7 +25,7 @@ def first_records(
 
 def _internal_topic_settings(image: MetadataImage) -> Iterator[ConfigRecord]:
     """Release 0.1.0 did not compact internal topics, and 0.2.0 accepted unsafe settings for them."""
-    missing = settings_of_internal_topics(FEATURE_LEVEL_MIN) if image.feature_level == FEATURE_LEVEL_FIRST else {}
+    missing = settings_of_internal_topics() if image.feature_level == FEATURE_LEVEL_FIRST else {}
     for name in sorted(filter(is_internal, image.topic_ids)):
         stored = image.topics[image.topic_ids[name]].config
         for key, value in (safe_internal_settings(stored) | missing).items():

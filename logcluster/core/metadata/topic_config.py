@@ -92,8 +92,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=Parser("list", "`delete`, `compact`, or both", _cleanup_policy),
             description="How old records are removed. delete removes them by age and size, compact removes a record "
             "when a newer one has the same key, and compact,delete does both.",
-            feature_level=2,
-            older_values=frozenset({"delete"}),
         ),
         ConfigKey(
             name="compression.type",
@@ -109,7 +107,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(0, INT64_MAX),
             description="How long compaction keeps a tombstone (a record without a value) after the records that it "
             "deletes are removed, in milliseconds. A consumer that reads from the start must finish within this time.",
-            feature_level=2,
         ),
         ConfigKey(
             name="flush.mode",
@@ -124,7 +121,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=replica_list,
             description="The new replicas whose moves are throttled when Kafka's tools start them. Set by "
             "kafka-reassign-partitions; other moves ignore it.",
-            feature_level=3,
         ),
         ConfigKey(
             name=LEADER_REPLICAS_KEY,
@@ -132,7 +128,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=replica_list,
             description="The source replicas whose moves are throttled when Kafka's tools start them. Set by "
             "kafka-reassign-partitions; other moves ignore it.",
-            feature_level=3,
         ),
         ConfigKey(
             name="local.retention.bytes",
@@ -140,7 +135,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(_AS_TOTAL_RETENTION, INT64_MAX),
             description="With remote.storage.enable, the oldest uploaded segments are deleted from the brokers' disks "
             "when a replica exceeds this size, in bytes. -1 means no limit, and -2 means retention.bytes.",
-            feature_level=3,
         ),
         ConfigKey(
             name="local.retention.ms",
@@ -148,7 +142,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(_AS_TOTAL_RETENTION, INT64_MAX),
             description="With remote.storage.enable, uploaded segments older than this are deleted from the brokers' "
             "disks, in milliseconds. -1 means no limit, and -2 means retention.ms.",
-            feature_level=3,
         ),
         ConfigKey(
             name="max.compaction.lag.ms",
@@ -156,7 +149,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(1, INT64_MAX),
             description="Records older than this are compacted regardless of min.cleanable.dirty.ratio, in "
             "milliseconds.",
-            feature_level=2,
         ),
         ConfigKey(
             name="max.message.bytes",
@@ -170,7 +162,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(1, DAY_MS),
             description="How long a partition refuses another record with the same message ID, in milliseconds. A "
             "new leader knows only the IDs of records that are still in the log.",
-            feature_level=3,
         ),
         ConfigKey(
             name="message.timestamp.after.max.ms",
@@ -178,7 +169,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(0, INT64_MAX),
             description="How far a record's timestamp may be ahead of the leader's clock, in milliseconds. A batch "
             "that exceeds this is rejected with InvalidTimestamp. Ignored with LogAppendTime.",
-            feature_level=2,
         ),
         ConfigKey(
             name="message.timestamp.before.max.ms",
@@ -186,7 +176,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(0, INT64_MAX),
             description="How far a record's timestamp may be behind the leader's clock, in milliseconds. A batch "
             "that exceeds this is rejected with InvalidTimestamp. Ignored with LogAppendTime.",
-            feature_level=2,
         ),
         ConfigKey(
             name="message.timestamp.type",
@@ -200,14 +189,12 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             default="0.5",
             parse=ratio,
             description="A partition is compacted when this fraction of it was written since the last compaction.",
-            feature_level=2,
         ),
         ConfigKey(
             name="min.compaction.lag.ms",
             default="0",
             parse=integer(0, INT64_MAX),
             description="Records younger than this are not compacted, in milliseconds.",
-            feature_level=2,
         ),
         ConfigKey(
             name="min.insync.replicas",
@@ -222,7 +209,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=choice(*PARTITIONERS),
             description="How logcluster's producers, schedules and MQTT map keys to partitions: like Kafka's Java "
             "client (murmur2), librdkafka (crc32) or sarama (fnv1a). A change moves keys to other partitions.",
-            feature_level=4,
         ),
         ConfigKey(
             name="queue.bytes.max",
@@ -230,14 +216,12 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(-1, INT64_MAX),
             description="Maximum total size of the values of the ready records in each partition of the queue.group "
             "queue, in bytes. -1 means no limit.",
-            feature_level=3,
         ),
         ConfigKey(
             name="queue.delete.delay.ms",
             default="60000",
             parse=integer(0, INT64_MAX),
             description="How long queue.delete.finished keeps a finished record, in milliseconds.",
-            feature_level=3,
         ),
         ConfigKey(
             name="queue.delete.finished",
@@ -245,7 +229,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=boolean,
             description="Whether records are deleted when all queues of the topic have finished them. "
             "Consumer groups and other readers do not delay the deletion. Requires queue.group.",
-            feature_level=3,
         ),
         ConfigKey(
             name=QUEUE_GROUP_KEY,
@@ -253,7 +236,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=Parser("string", "a group ID", _queue_group),
             description="The group whose work queue this topic is. The topic's other queue settings apply to that "
             "queue, even while it has no workers.",
-            feature_level=3,
         ),
         ConfigKey(
             name="queue.length.max",
@@ -261,7 +243,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(-1, INT64_MAX),
             description="Maximum number of ready records in each partition of the queue.group queue. Records that "
             "workers hold do not count. -1 means no limit.",
-            feature_level=3,
         ),
         ConfigKey(
             name=FORMER_TTLS_KEY,
@@ -269,7 +250,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=Parser("string", "Pairs TIME:TTL, separated by commas", checked_former_ttls),
             description="Records with a timestamp before TIME keep this TTL if it is longer than "
             "queue.message.ttl.ms; -1 means no limit. AMQP policies set it.",
-            feature_level=4,
         ),
         ConfigKey(
             name="queue.message.ttl.ms",
@@ -277,7 +257,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(-1, INT64_MAX),
             description="A record expires in the queue.group queue this long after its timestamp, in milliseconds. "
             "-1 means no limit.",
-            feature_level=3,
         ),
         ConfigKey(
             name=TTL_START_KEY,
@@ -285,7 +264,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=integer(0, INT64_MAX),
             description="In the queue.group queue, the time to live of a record with an earlier timestamp starts at "
             "this time, in milliseconds since 1970. A restore sets it.",
-            feature_level=4,
         ),
         ConfigKey(
             name="queue.overflow",
@@ -294,7 +272,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             description="What happens at queue.length.max or queue.bytes.max. drop-head ends the oldest ready "
             "records, and reject-publish refuses new records with QueueFull. reject-publish-dlx also sends refused "
             "AMQP messages to the queue's dead-letter exchange.",
-            feature_level=3,
         ),
         ConfigKey(
             name="remote.log.copy.disable",
@@ -302,7 +279,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=boolean,
             description="Whether the uploads of a topic with remote.storage.enable are paused. Segments that are not "
             "uploaded stay on the brokers' disks until retention deletes them.",
-            feature_level=3,
         ),
         ConfigKey(
             name=REMOTE_STORAGE_KEY,
@@ -310,7 +286,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=boolean,
             description="Whether closed segments are uploaded to the object store at the node setting tiering.url. "
             "Uploaded records stay readable when this is turned off. Not available for compacted topics.",
-            feature_level=3,
         ),
         ConfigKey(
             name="restore.id",
@@ -318,7 +293,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=Parser("string", "at most 100 characters from `a-z 0-9 . -`", _restore_id),
             description="Set by `backup restore` while it fills the topic. As long as it is not empty, clients cannot "
             "read or write the topic, and retention and compaction are paused.",
-            feature_level=3,
         ),
         ConfigKey(
             name="retention.bytes",
@@ -352,7 +326,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             parse=Parser("string", "JSON", _handovers),
             description="On `__standby_journal`, the topic names that this cluster has handed over to another, and "
             "therefore refuses to create. Set and removed by `standby promote`.",
-            feature_level=4,
         ),
         ConfigKey(
             name=STANDBY_SOURCE_KEY,
@@ -361,7 +334,6 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             description="The cluster from which a standby copies the topic. Set by `standby follow`, and removed by "
             "`standby promote`. As long as it is not empty, the topic is read-only, and its queues, schedules and "
             "retention are paused.",
-            feature_level=3,
         ),
         ConfigKey(
             name="unclean.leader.election.enable",
@@ -451,13 +423,11 @@ class TopicConfig:
     def of_topic(cls, name: str, overrides: Mapping[str, str]) -> TopicConfig:
         """As `from_overrides`; on an internal topic, values that endanger its state are replaced by safe ones.
 
-        Release 0.2.0 accepted such values, so they can still be in the metadata.
+        Releases before 0.13.0 accepted such values, and an upgrade from 0.1.0 to 0.14.0 left them in the metadata.
         """
         if not is_internal(name):
             return cls.from_overrides(overrides)
-        safe = safe_internal_settings(overrides)
-        safe.pop("cleanup.policy", None)  # depends on the feature level; harmless without retention
-        return cls.from_overrides({**overrides, **safe})
+        return cls.from_overrides({**overrides, **safe_internal_settings(overrides)})
 
 
 @settings_cache(1024)
@@ -478,9 +448,9 @@ def _parsed(overrides: tuple[tuple[str, str], ...]) -> TopicConfig:
     return TopicConfig(**values)  # type: ignore[arg-type]  # names and types follow CONFIG_KEYS; checked by a test
 
 
-def validate_overrides(overrides: Mapping[str, str], *, feature_level: int) -> None:
+def validate_overrides(overrides: Mapping[str, str]) -> None:
     """As `check_overrides`, of a topic."""
-    check_overrides(STORED_KEYS, "topic", overrides, feature_level=feature_level)
+    check_overrides(STORED_KEYS, "topic", overrides)
 
 
 _NEED_EVERY_RECORD: Final = ("queue.bytes.max", "queue.delete.finished", "queue.length.max")
@@ -512,10 +482,8 @@ def check_queue_settings(overrides: Mapping[str, str]) -> None:
             )
 
 
-def settings_of_internal_topics(feature_level: int) -> dict[str, str]:
+def settings_of_internal_topics() -> dict[str, str]:
     """The overrides that the cluster's own topics need: their state is the newest value of every key."""
-    if CONFIG_KEYS["cleanup.policy"].feature_level > feature_level:
-        return {}
     # Nobody reads them from the start but this cluster's brokers, and those take no hour.
     return {"cleanup.policy": "compact", "delete.retention.ms": str(HOUR_MS)}
 

@@ -166,7 +166,7 @@ def _adopt(image: MetadataImage, found: FoundTopic, records: list[MetadataRecord
     config = {"retention.ms": "-1"}
     config |= protecting_overrides(found.name, config, before=NO_DEFAULTS, after=image.topic_defaults)
     if is_internal(found.name):
-        config |= {**INTERNAL_TOPIC_CONFIG, **settings_of_internal_topics(image.feature_level)}
+        config |= {**INTERNAL_TOPIC_CONFIG, **settings_of_internal_topics()}
     if found.name in image.topic_ids:
         records.append(RemoveTopicRecord(topic_id=image.topic_ids[found.name]))
     records.append(TopicRecord(name=found.name, topic_id=found.topic_id))

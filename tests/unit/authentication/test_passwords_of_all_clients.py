@@ -12,7 +12,6 @@ from support.authentication.authentication_world import HERE, World, user
 
 from logcluster.api.kafka.admin.scram_users import verifier_of
 from logcluster.cli.passwords import first_line
-from logcluster.core.metadata.feature_levels import VERBATIM_PASSWORDS_LEVEL, level_needed
 from logcluster.core.metadata.records import UserRecord
 from logcluster.core.rights import scram
 from logcluster.model import errors
@@ -157,7 +156,6 @@ def test_verbatim_keys_survive_requests_and_records():
     assert verifiers_from_pb(verifiers_to_pb(alice.verifiers)) == alice.verifiers
     record = UserRecord(user=alice)
     assert record_from_pb(record_to_pb(record)) == record
-    assert level_needed(record) == VERBATIM_PASSWORDS_LEVEL
 
 
 @pytest.mark.parametrize(("password", "rule"), [("abc₹123", "Unicode 3.2"), ("\u05e9\u05dc1", "right-to-left")])

@@ -8,11 +8,9 @@ import pytest
 from support.core.controller_bench import Bench
 
 from logcluster.apps.backup.state import rights
-from logcluster.core.controller.rights_requests import CreateAcls, CreateUser, ImportRights, QuotaChange
-from logcluster.core.metadata.feature_levels import level_needed
-from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.records import AclRecord, FeatureLevelRecord, UserRecord
-from logcluster.model.errors import ClusterAuthorizationFailed, InvalidRequest, Overloaded, UnsupportedVersion
+from logcluster.core.controller.rights_requests import CreateUser, ImportRights, QuotaChange
+from logcluster.core.metadata.records import AclRecord, UserRecord
+from logcluster.model.errors import ClusterAuthorizationFailed, InvalidRequest, Overloaded
 from logcluster.model.rights import (
     Acl,
     AclOperation,
@@ -24,7 +22,6 @@ from logcluster.model.rights import (
     User,
 )
 
-IMAGE, _ = EMPTY.apply([FeatureLevelRecord(feature_level=3)], offset=1, term=1)
 READ = Acl("User:alice", "*", Permission.ALLOW, AclOperation.READ, ResourceType.TOPIC, PatternType.PREFIXED, "orders.")
 
 
@@ -44,7 +41,7 @@ BACKUP = ImportRights(
 
 @pytest.fixture
 def bench():
-    return Bench(image=IMAGE, demands_proof_of_nodes=True)
+    return Bench(demands_proof_of_nodes=True)
 
 
 def rights_of(bench):
@@ -80,7 +77,7 @@ def test_the_first_users_need_a_super_user_and_node_authentication(bench):
     with pytest.raises(InvalidRequest, match="super user"):
         bench.do(replace(BACKUP, users=(ALICE,)))
     with pytest.raises(InvalidRequest, match="authentication is disabled"):
-        Bench(image=IMAGE, demands_proof_of_nodes=False).do(replace(BACKUP, validate_only=True))
+        Bench(demands_proof_of_nodes=False).do(replace(BACKUP, validate_only=True))
 
 
 def test_limits_apply(bench, monkeypatch):
@@ -100,15 +97,10 @@ def test_users_share_the_last_of_several_requests(monkeypatch):
     ]
 
 
-def test_mqtt_acls_are_stored_only_from_feature_level_3(bench):
+def test_mqtt_acls_are_imported(bench):
     acl = Acl.allow("User:alice", AclOperation.READ, ResourceType.MQTT_TOPIC, "d/${user}/#")
     bench.do(ImportRights(acls=(acl,)))
-    assert list(rights_of(bench).acls) == [acl] and level_needed(AclRecord(acl=acl)) == 3
-
-    older = Bench(image=EMPTY.apply([FeatureLevelRecord(feature_level=2)], offset=1, term=1)[0])
-    with pytest.raises(UnsupportedVersion, match="MQTT"):
-        older.do(ImportRights(acls=(acl,)))
-    assert [type(result) for result in older.do(CreateAcls(acls=(acl, READ)))] == [UnsupportedVersion, type(None)]
+    assert list(rights_of(bench).acls) == [acl]
 
 
 MIRRORED = replace(BACKUP, standby_source="east", principal="operator")
@@ -118,7 +110,7 @@ MIRRORED = replace(BACKUP, standby_source="east", principal="operator")
 def standby(bench):
     """A cluster with a read-only topic, and without users."""
     for broker_id in range(3):
-        bench.join(broker_id, feature_level_max=3, demands_proof_of_nodes=True)
+        bench.join(broker_id, demands_proof_of_nodes=True)
         bench.beat(broker_id, demands_proof_of_nodes=True)
     bench.topic(**{"standby.source": "east"})
     return bench

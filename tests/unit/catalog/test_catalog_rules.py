@@ -69,7 +69,7 @@ def test_arguments_become_options_and_valid_settings(rules):
         is_single_active_consumer=True,
         delivery_limit=2**40,
     )
-    validate_overrides(topic_settings(queue), feature_level=3)
+    validate_overrides(topic_settings(queue))
     assert topic_settings(queue)["queue.length.max"] == topic_settings(queue)["queue.message.ttl.ms"] == "0"
     assert queue_policy(group_settings(queue)).end_action == "route"
     limited = queue_policy(group_settings(ready(rules, "l", arguments={"x-delivery-limit": 2})))

@@ -17,12 +17,9 @@ from logcluster.core.controller.rights_requests import (
     ImportRights,
     ResealAccessKeys,
 )
-from logcluster.core.metadata.feature_levels import level_needed
-from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.records import FeatureLevelRecord, UserRecord
-from logcluster.model.errors import InvalidRequest, UnsupportedVersion, UserNotFound
+from logcluster.model.errors import InvalidRequest, UserNotFound
 from logcluster.model.limits import ACCESS_KEYS_PER_USER_MAX
-from logcluster.model.rights import AccessKey, User
+from logcluster.model.rights import AccessKey
 from logcluster.runtime.entropy import SystemEntropy
 
 OLD, NEW = "o" * 32, "n" * 32
@@ -36,9 +33,8 @@ def key(number: int) -> AccessKey:
     return seals(OLD).new_key("alice", key_id_of(bytes([number])), 0)
 
 
-def cluster_at(level: int) -> Bench:
-    image, _ = EMPTY.apply([FeatureLevelRecord(feature_level=level)], offset=1, term=1)
-    bench = Bench(image=image, demands_proof_of_nodes=True)
+def cluster() -> Bench:
+    bench = Bench(demands_proof_of_nodes=True)
     bench.do(CreateUser(name="root"))
     bench.do(CreateUser(name="alice"))
     return bench
@@ -49,7 +45,7 @@ def keys_of(bench: Bench, name: str = "alice") -> tuple[AccessKey, ...]:
 
 
 def test_a_retried_creation_finds_the_key_of_the_first_attempt() -> None:
-    bench, first = cluster_at(3), key(1)
+    bench, first = cluster(), key(1)
     assert bench.do(AddAccessKey(user="alice", key=first)) == first
     assert bench.do(AddAccessKey(user="alice", key=key(1))) == first
     assert keys_of(bench) == (first,)
@@ -60,7 +56,7 @@ def test_a_retried_creation_finds_the_key_of_the_first_attempt() -> None:
 
 
 def test_a_user_has_a_limited_number_of_keys_which_end_with_the_user() -> None:
-    bench, keys = cluster_at(3), [key(number) for number in range(ACCESS_KEYS_PER_USER_MAX)]
+    bench, keys = cluster(), [key(number) for number in range(ACCESS_KEYS_PER_USER_MAX)]
     for one in keys:
         bench.do(AddAccessKey(user="alice", key=one))
     with pytest.raises(InvalidRequest, match="at most 5"):
@@ -74,17 +70,8 @@ def test_a_user_has_a_limited_number_of_keys_which_end_with_the_user() -> None:
     assert keys_of(bench) == ()
 
 
-def test_access_keys_need_feature_level_3() -> None:
-    bench = cluster_at(2)
-    imported = ImportRights(users=(CreateUser(name="bob", access_keys=(key(1),)),))
-    for request in (AddAccessKey(user="alice", key=key(1)), imported):
-        with pytest.raises(UnsupportedVersion):
-            bench.do(request)
-    assert level_needed(UserRecord(user=User(name="alice", access_keys=(key(1),)))) == 3
-
-
 def test_an_import_brings_the_valid_keys_of_new_users_only() -> None:
-    bench, first = cluster_at(3), key(1)
+    bench, first = cluster(), key(1)
     users = (CreateUser(name="alice", access_keys=(key(2),)), CreateUser(name="bob", access_keys=(first,)))
     assert bench.do(ImportRights(users=users)).kept_users == ()
     assert (keys_of(bench), keys_of(bench, "bob")) == ((), (first,))
@@ -95,7 +82,7 @@ def test_an_import_brings_the_valid_keys_of_new_users_only() -> None:
 
 
 def test_resealing_does_not_bring_a_deleted_key_back() -> None:
-    bench, kept, deleted = cluster_at(3), key(1), key(2)
+    bench, kept, deleted = cluster(), key(1), key(2)
     bench.do(AddAccessKey(user="alice", key=kept))
     replacements = {one: replace(one, seals=(b"new",)) for one in (kept, deleted)}
     bench.do(ResealAccessKeys(keys={"alice": replacements, "gone": replacements}))

@@ -15,8 +15,6 @@ from logcluster.core.controller.requests import (
     NewTopic,
     UnregisterBroker,
 )
-from logcluster.core.metadata.feature_levels import MACHINES_LEVEL
-from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import (
     DuplicateBrokerRegistration,
     InconsistentClusterId,
@@ -63,12 +61,8 @@ def test_the_same_process_registers_again_under_its_epoch():
     assert not bench.image.brokers[1].is_fenced
 
 
-def test_where_a_broker_runs_is_written_down_once_every_node_can_read_it():
+def test_where_a_broker_runs_is_written_down_once():
     bench = Bench(2)
-    assert bench.image.feature_level == 1
-    index = bench.index
-    bench.beat(1, machine="m1")
-    assert (bench.index, bench.image.brokers[1].machine) == (index, "")
     bench.beat(1, machine="m1")
     assert bench.image.brokers[1].machine_name == "m1"
     assert bench.image.brokers[0].machine_name == bench.image.brokers[0].host
@@ -81,7 +75,7 @@ def test_where_a_broker_runs_survives_snapshots_and_restarts_until_it_says_other
     bench = Bench(2)
     bench.beat(1, machine="m1")
     bench.crash(1)
-    bench.register(1, incarnation=b"b", feature_level_max=MACHINES_LEVEL)
+    bench.register(1, incarnation=b"b")
     assert bench.image.brokers[1].machine == "m1"
     bench.beat(1)
     assert bench.image.brokers[1].machine == "", "its first heartbeat said nothing about a machine"
@@ -90,11 +84,8 @@ def test_where_a_broker_runs_survives_snapshots_and_restarts_until_it_says_other
     assert decode_snapshot(encoded, offset=bench.image.offset, term=bench.image.term).brokers == bench.image.brokers
 
 
-@pytest.mark.parametrize("feature_level", [MACHINES_LEVEL - 1, MACHINES_LEVEL])
-def test_replicas_are_placed_on_different_machines(feature_level):
+def test_replicas_are_placed_on_different_machines():
     bench = Bench(4)
-    if feature_level > 1:
-        bench.do_records([FeatureLevelRecord(feature_level=feature_level)])
     for broker_id in range(4):
         bench.beat(broker_id, machine=f"m{broker_id % 2}")
     topics = (NewTopic(name="t", partitions=20, replication_factor=2),)

@@ -23,19 +23,16 @@ from logcluster.core.controller.requests import (
     IsrMember,
     RegisterBroker,
 )
-from logcluster.core.metadata.feature_levels import UNFINISHED_CHANGES_LEVEL
-from logcluster.core.metadata.records import FeatureLevelRecord, PartitionChangeRecord, RegisterBrokerRecord
+from logcluster.core.metadata.records import PartitionChangeRecord, RegisterBrokerRecord
 from logcluster.model.errors import DuplicateBrokerRegistration
 
 PARTITIONS = 40
 CHANGES_MAX = 8
 
 
-def bench(changes_max=CHANGES_MAX, *, feature_level=UNFINISHED_CHANGES_LEVEL, **options):
+def bench(changes_max=CHANGES_MAX, **options):
     """Four brokers; each leads ten partitions, and is a replica of thirty."""
     made = Bench(4, changes_per_entry_max=changes_max, **options)
-    if feature_level > 1:
-        made.do_records((FeatureLevelRecord(feature_level=feature_level),))
     made.topic(assignments=[tuple((index + step) % 4 for step in range(3)) for index in range(PARTITIONS)])
     return made
 
@@ -112,13 +109,6 @@ def test_partitions_that_stand_alike_are_changed_as_each_would_be_alone(monkeypa
     assert len({part.leader_epoch for part in parts(with_precedents)}) > 1
 
 
-def test_while_a_node_of_the_first_release_may_be_the_next_controller_nothing_is_left_to_it():
-    made = bench(feature_level=1)
-    first = len(made.log)
-    made.do(fencing(made))
-    assert [len(changed(records)) for _, records in made.log[first:]] == [30]
-
-
 def test_a_step_looks_at_few_partitions_even_if_none_changes(monkeypatch):
     made = bench(changes_max=1)
     made.do(fencing(made))
@@ -188,7 +178,6 @@ def registration(broker_id, *, incarnation=b"new", directory=None, previous=None
         lane_port=2,
         http_port=3,
         previous_broker_epoch=previous,
-        feature_level_max=UNFINISHED_CHANGES_LEVEL,
     )
 
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from support.core.controller_bench import Bench
 
 from logcluster.broker.coordinators.internal_topic import as_seen_by, coordinator_of
-from logcluster.core.metadata.feature_levels import EXTERNAL_ADDRESSES_LEVEL, level_needed
-from logcluster.core.metadata.records import BrokerChangeRecord, FeatureLevelRecord
 from logcluster.core.replication.read_replica import ClientLocation, is_suitable
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import CoordinatorNotAvailable
@@ -23,17 +21,12 @@ def exposed() -> Bench:
     return bench
 
 
-def test_the_address_is_recorded_once_as_soon_as_the_level_allows() -> None:
+def test_the_address_is_recorded_once() -> None:
     bench = Bench(2)
-    bench.do_records([FeatureLevelRecord(feature_level=EXTERNAL_ADDRESSES_LEVEL - 1)])
-    bench.beat(1, external=ADDRESS)
-    assert bench.image.brokers[1].external == NO_EXTERNAL_ADDRESS
     bench.beat(1, external=ADDRESS)
     index = bench.index
     bench.beat(1, external=ADDRESS)
     assert (bench.image.brokers[1].external, bench.index) == (ADDRESS, index)
-    record = BrokerChangeRecord(broker_id=1, broker_epoch=1, machine="m", external=ADDRESS)
-    assert level_needed(record) == EXTERNAL_ADDRESSES_LEVEL
 
 
 def test_the_address_survives_snapshots_and_restarts_until_a_heartbeat_omits_it() -> None:
@@ -41,7 +34,7 @@ def test_the_address_survives_snapshots_and_restarts_until_a_heartbeat_omits_it(
     decoded = decode_snapshot(encode_snapshot(bench.image), offset=bench.image.offset, term=bench.image.term)
     assert decoded.brokers[1].external == ADDRESS
     bench.crash(1)
-    bench.register(1, incarnation=b"b", feature_level_max=EXTERNAL_ADDRESSES_LEVEL)
+    bench.register(1, incarnation=b"b")
     assert bench.image.brokers[1].external == ADDRESS
     bench.beat(1)
     assert (bench.image.brokers[1].is_active, bench.image.brokers[1].external) == (True, NO_EXTERNAL_ADDRESS)

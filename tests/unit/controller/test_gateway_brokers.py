@@ -7,12 +7,10 @@ from logcluster import config
 from logcluster.core.balance.inputs import Usage, plan_brokers
 from logcluster.core.controller.move_requests import AlterReassignments, Reassignment
 from logcluster.core.controller.requests import CreateTopics, NewTopic
-from logcluster.core.metadata.feature_levels import GATEWAYS_LEVEL, level_needed
-from logcluster.core.metadata.image_records import registration_record
-from logcluster.model.errors import InvalidConfig, InvalidReplicaAssignment, InvalidReplicationFactor, InvalidRequest
+from logcluster.model.errors import InvalidConfig, InvalidReplicaAssignment, InvalidReplicationFactor
 from logcluster.wire.records import decode_snapshot, encode_snapshot
 
-GATEWAY = {"is_gateway": True, "feature_level_max": GATEWAYS_LEVEL}
+GATEWAY = {"is_gateway": True}
 
 
 @pytest.fixture
@@ -57,15 +55,13 @@ def test_a_broker_with_replicas_cannot_become_a_gateway_but_a_gateway_can_become
     with pytest.raises(InvalidConfig, match="cannot become a gateway, because it hosts 1 replica"):
         bench.register(1, incarnation=b"b", **GATEWAY)
     bench.crash(2)
-    bench.register(2, incarnation=b"b", feature_level_max=GATEWAYS_LEVEL)
+    bench.register(2, incarnation=b"b")
     assert not any(broker.is_gateway for broker in bench.image.brokers.values())
 
 
-def test_a_gateway_needs_its_feature_level_and_survives_a_snapshot(bench):
-    with pytest.raises(InvalidRequest, match="requires feature level 3"):
-        Bench(1).register(1, **GATEWAY)
+def test_a_gateway_survives_a_snapshot(bench):
     image = decode_snapshot(encode_snapshot(bench.image), offset=bench.image.offset, term=bench.image.term)
-    assert level_needed(registration_record(image.brokers[2])) == GATEWAYS_LEVEL
+    assert image.brokers[2].is_gateway
 
 
 def test_a_gateway_cannot_vote():

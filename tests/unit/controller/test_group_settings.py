@@ -6,15 +6,13 @@ import pytest
 from support.core.controller_bench import Bench
 
 from logcluster.core.controller.requests import AlterGroupConfig
-from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.records import FeatureLevelRecord, GroupConfigRecord
+from logcluster.core.metadata.records import GroupConfigRecord
 from logcluster.model.errors import InvalidConfig, InvalidGroupId, InvalidRequest
 
 
 @pytest.fixture
 def bench():
-    image, _ = EMPTY.apply([FeatureLevelRecord(feature_level=2)], offset=1, term=1)
-    return Bench(image=image)
+    return Bench()
 
 
 def alter(group="jobs", unset=(), validate_only=False, **values):
@@ -51,15 +49,6 @@ def test_what_is_wrong_is_refused_and_changes_nothing(bench, request_, error, sa
         bench.do(request_)
     assert caught.value.definite
     assert bench.image.group_configs == {}
-
-
-def test_a_cluster_on_a_lower_level_refuses_them_and_says_what_to_do():
-    bench = Bench()
-    with pytest.raises(
-        InvalidConfig, match=r"queue\.paused requires feature level 2, but the cluster is at level 1"
-    ) as caught:
-        bench.do(alter(paused="true"))
-    assert "cluster upgrade" in caught.value.hint
 
 
 def test_a_setting_of_another_version_can_be_taken_back(bench):

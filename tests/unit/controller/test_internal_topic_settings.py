@@ -3,10 +3,10 @@
 import pytest
 from support.core.controller_bench import Bench
 
-from logcluster.core.controller.requests import AlterTopicConfig, CreateTopics, NewTopic, UpgradeCluster
+from logcluster.core.controller.requests import AlterTopicConfig, CreateTopics, NewTopic
 from logcluster.core.controller.state import ControllerState
-from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord
+from logcluster.core.metadata.migration import first_records
+from logcluster.core.metadata.records import ConfigRecord
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.internal_topics import INTERNAL_TOPIC_CONFIG, INTERNAL_TOPICS
 
@@ -23,8 +23,7 @@ UNSAFE = {
 
 @pytest.fixture
 def bench():
-    bench = Bench(image=EMPTY.apply([FeatureLevelRecord(feature_level=2)], offset=1, term=1)[0])
-    bench.join(0, feature_level_max=2)
+    bench = Bench(1)
     topics = [NewTopic(name=name, assignments=((0,),), config=INTERNAL_TOPIC_CONFIG) for name in INTERNAL_TOPICS]
     bench.do(CreateTopics(topics=(*topics, NewTopic(name="orders", assignments=((0,),))), by_cluster=True))
     return bench
@@ -60,11 +59,11 @@ def test_a_stored_unclean_election_does_not_happen(bench):
     assert not ControllerState(bench.image).config_of(bench.image.topic_ids[OFFSETS]).unclean_leader_election_enable
 
 
-def test_an_upgrade_replaces_stored_unsafe_values(bench):
+def test_the_migration_replaces_stored_unsafe_values(bench):
     before = bench.image.topic_by_name(OFFSETS).config
     store_unsafe_values(bench)
-    bench.beat(0, feature_level_max=3)
-    bench.do(UpgradeCluster(voters={0: 3}))
+    _, *settings = first_records(bench.image, new_cluster_level=bench.image.feature_level)
+    bench.do_records(settings)
     after = dict(bench.image.topic_by_name(OFFSETS).config)
     assert after.pop("unclean.leader.election.enable") == "false"
     assert int(after.pop("max.message.bytes")) > 1_000_000

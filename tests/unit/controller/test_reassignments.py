@@ -19,7 +19,6 @@ from logcluster.core.controller.requests import (
     FenceBroker,
     UnregisterBroker,
 )
-from logcluster.core.metadata.feature_levels import MOVES_LEVEL
 from logcluster.core.metadata.move_transitions import move_transition
 from logcluster.model.errors import (
     InvalidReplicaAssignment,
@@ -27,9 +26,7 @@ from logcluster.model.errors import (
     LeaderNotAvailable,
     NoReassignmentInProgress,
     UnknownTopicOrPartition,
-    UnsupportedVersion,
 )
-from logcluster.model.invariants import InvariantViolation
 from logcluster.model.limits import PARTITIONS_PER_REQUEST_MAX
 from logcluster.model.moves import MoveOrigin, PartitionMove
 from logcluster.wire.records import decode_batch, decode_snapshot, encode_batch, encode_snapshot
@@ -306,17 +303,11 @@ def test_an_invalid_request_changes_nothing():
     assert len(bench.log) == entries
 
 
-def test_moves_require_their_feature_level():
-    old = Bench(4)
-    old.topic()
-    with pytest.raises(UnsupportedVersion, match="feature level 3"):
-        move(old, (3,))
+def test_a_move_survives_the_metadata_log():
     bench = cluster()
     move(bench, (3,), origin=MoveOrigin.DEAD_BROKER)
     records = bench.log[-1][1]
-    assert decode_batch(encode_batch(records, feature_level=MOVES_LEVEL)) == records
-    with pytest.raises(InvariantViolation):
-        encode_batch(records, feature_level=MOVES_LEVEL - 1)
+    assert decode_batch(encode_batch(records)) == records
 
 
 def test_added_partitions_get_the_target_factor_and_deletion_ends_the_move():

@@ -14,7 +14,6 @@ from logcluster.core.controller.requests import (
     DeleteTopics,
     NewTopic,
 )
-from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import RemoteLogRecord, RemoveTopicRecord
 from logcluster.core.metadata.topic_config import TopicConfig
@@ -24,7 +23,6 @@ from logcluster.model.errors import (
     InvalidRequest,
     NotController,
     NotLeaderOrFollower,
-    UnsupportedVersion,
 )
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.invariants import InvariantViolation
@@ -98,20 +96,12 @@ def test_an_untiered_topic_may_only_shrink_its_remote_log(bench: Bench) -> None:
     assert commit(bench, emptied) == emptied
 
 
-def test_remote_logs_require_feature_level_three() -> None:
-    bench = Bench(3)
-    bench.topic()
-    assert isinstance(commit(bench, RemoteLog(start_offset=1)), UnsupportedVersion)
-    assert level_needed(record_of(key_of(bench), FIRST)) == 3
-    assert "feature level 3" in str(creation_error(bench, TIERED))
-
-
 def test_remote_logs_reach_deltas_and_snapshots(bench: Bench) -> None:
     keys = (key_of(bench, 1), key_of(bench, 37))
     commit(bench, FIRST)
     before = bench.image
     records = [record_of(key, replace(SECOND, start_offset=3)) for key in keys]
-    assert list(decode_batch(encode_batch(records, feature_level=3))) == records
+    assert list(decode_batch(encode_batch(records))) == records
     after, delta = before.apply(records, offset=before.offset + 1, term=1)
     assert (delta.changed_remote_logs, delta.changed_partitions) == (keys, ())
     assert before.remote_log(keys[0]) is NO_REMOTE_LOG

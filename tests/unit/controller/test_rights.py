@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from support.core.controller_bench import Bench
+from support.core.controller_bench import FOUNDED, Bench
 
 from logcluster.core.controller.rights import NODES_HEARD_WITHIN_MS
 from logcluster.core.controller.rights_requests import (
@@ -18,8 +18,7 @@ from logcluster.core.controller.rights_requests import (
     DeleteUser,
     QuotaChange,
 )
-from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.records import AclRecord, FeatureLevelRecord, QuotaRecord, UserRecord
+from logcluster.core.metadata.records import AclRecord, QuotaRecord, UserRecord
 from logcluster.model import errors
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.errors import (
@@ -28,7 +27,6 @@ from logcluster.model.errors import (
     NotReady,
     Overloaded,
     UnacceptableCredential,
-    UnsupportedVersion,
     UserExists,
     UserNotFound,
 )
@@ -43,7 +41,6 @@ from logcluster.model.rights import (
     User,
 )
 
-LEVEL_2, _ = EMPTY.apply([FeatureLevelRecord(feature_level=2)], offset=1, term=1)
 READ = Acl("User:alice", "*", Permission.ALLOW, AclOperation.READ, ResourceType.TOPIC, PatternType.PREFIXED, "orders.")
 LIMITS = "logcluster.core.controller.rights."
 
@@ -57,7 +54,7 @@ def verifier(mechanism="SCRAM-SHA-256", *, salt=b"salt", iterations=4096, size=N
 
 @pytest.fixture
 def bench():
-    return Bench(image=LEVEL_2, demands_proof_of_nodes=True)
+    return Bench(demands_proof_of_nodes=True)
 
 
 @pytest.fixture
@@ -74,13 +71,10 @@ def user(bench, name):
 # -- users -------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("level", "forms"), [(2, 1), (3, 2)])
-def test_verbatim_keys_are_stored_once_every_node_knows_them(level, forms):
-    image, _ = EMPTY.apply([FeatureLevelRecord(feature_level=level)], offset=1, term=1)
-    bench = Bench(image=image, demands_proof_of_nodes=True)
+def test_verbatim_keys_are_stored(bench):
     both = replace(verifier(), verbatim_stored_key=b"S" * 32, verbatim_server_key=b"V" * 32)
     bench.do(CreateUser(name="root", verifiers=(both,)))
-    assert len(user(bench, "root").verifiers[0].key_pairs) == forms
+    assert len(user(bench, "root").verifiers[0].key_pairs) == 2
     with pytest.raises(UnacceptableCredential):
         bench.do(AlterUser(name="root", verifiers=(replace(both, verbatim_server_key=b""),)))
 
@@ -220,34 +214,29 @@ def test_users_are_bounded(ruled, monkeypatch):
         ruled.do(CreateUser(name="alice"))
 
 
-def test_a_cluster_on_a_lower_level_has_no_rights():
-    with pytest.raises(UnsupportedVersion, match="users and ACLs require feature level 2"):
-        Bench(1, demands_proof_of_nodes=True).do(CreateUser(name="root"))
-
-
 # -- nodes that prove what they are ------------------------------------------------------------------------------------
 
 
 def join(bench, broker_id, *, is_proven):
-    bench.register(broker_id, feature_level_max=2)
-    bench.beat(broker_id, demands_proof_of_nodes=is_proven, feature_level_max=2)
+    bench.register(broker_id)
+    bench.beat(broker_id, demands_proof_of_nodes=is_proven)
 
 
 def test_there_is_no_first_user_while_anybody_can_act_as_a_node():
-    bench = Bench(image=LEVEL_2, demands_proof_of_nodes=True)
+    bench = Bench(demands_proof_of_nodes=True)
     for broker_id in range(3):
         join(bench, broker_id, is_proven=broker_id == 1)
     with pytest.raises(InvalidRequest, match="disabled on nodes 0, 2") as caught:
         bench.do(CreateUser(name="root"))
     assert "security.secret_file" in caught.value.hint and "tls.node_subjects" in caught.value.hint
     for broker_id in (0, 2):
-        bench.beat(broker_id, demands_proof_of_nodes=True, feature_level_max=2)
+        bench.beat(broker_id, demands_proof_of_nodes=True)
     assert bench.do(CreateUser(name="root")).is_super
 
 
 def test_the_active_controller_has_to_tell_nodes_apart_too():
     with pytest.raises(InvalidRequest, match="active controller"):
-        Bench(image=LEVEL_2).do(CreateUser(name="root"))
+        Bench().do(CreateUser(name="root"))
 
 
 def test_of_a_broker_that_is_away_nobody_knows(bench):
@@ -279,14 +268,14 @@ def test_a_new_controller_waits_until_it_has_heard_every_broker(bench):
     with pytest.raises(NotReady) as caught:
         after.do(CreateUser(name="root"))
     assert caught.value.retriable and caught.value.definite
-    after.beat(0, demands_proof_of_nodes=True, feature_level_max=2)
+    after.beat(0, demands_proof_of_nodes=True)
     after.do(CreateUser(name="root"))
 
 
 def test_a_broker_that_takes_anybody_for_a_node_cannot_join_a_cluster_with_users(ruled):
     with pytest.raises(InvalidConfig, match="node 3 does not authenticate other nodes"):
-        ruled.register(3, feature_level_max=2)
-    ruled.register(3, feature_level_max=2, demands_proof_of_nodes=True)
+        ruled.register(3)
+    ruled.register(3, demands_proof_of_nodes=True)
 
 
 # -- rules -------------------------------------------------------------------------------------------------------------
@@ -471,7 +460,7 @@ RATE = "producer_byte_rate"
 
 
 def upgraded(*records):
-    image, _ = LEVEL_2.apply(records, offset=2, term=1)
+    image, _ = FOUNDED.apply(records, offset=2, term=1)
     return Bench(image=image, demands_proof_of_nodes=True)
 
 

@@ -12,9 +12,9 @@ from logcluster.core.controller.requests import (
     CreateTopics,
     NewTopic,
 )
-from logcluster.core.metadata.records import ConfigRecord, FeatureLevelRecord
+from logcluster.core.metadata.records import ConfigRecord
 from logcluster.core.metadata.topic_defaults import defaults_in, overrides_of_copy
-from logcluster.model.errors import InvalidConfig, UnsupportedVersion
+from logcluster.model.errors import InvalidConfig
 from logcluster.model.internal_topics import INTERNAL_TOPIC_CONFIG, MQTT_SESSIONS_TOPIC
 from logcluster.model.steps import run_all
 from logcluster.wire.records import decode_snapshot, encode_snapshot
@@ -32,12 +32,6 @@ HARSH = {
 NAME_LETTERS = AlterGroupConfig(group="g", set_values={"queue.dead.letter.topic": "t"})
 
 
-def cluster(feature_level=4):
-    bench = Bench(3)
-    bench.do_records([FeatureLevelRecord(feature_level=feature_level)])
-    return bench
-
-
 def create(bench, name, config):
     topic = NewTopic(name=name, assignments=((0, 1, 2),), config=config)
     assert bench.do(CreateTopics(topics=(topic,), by_cluster=name == MQTT_SESSIONS_TOPIC))[0].error is None
@@ -49,7 +43,7 @@ def settings(bench, name="t"):
 
 
 def test_existing_and_new_topics_inherit_until_they_set_a_value():
-    bench = cluster()
+    bench = Bench(3)
     built_in, before = create(bench, "t", {}), bench.image
     bench.do(AlterSettings(set_values={"log.retention.ms": "5"}))
     assert bench.image.delta_since(before).config_changed_topic_ids == (before.topic_ids["t"],)
@@ -61,7 +55,7 @@ def test_existing_and_new_topics_inherit_until_they_set_a_value():
 
 
 def test_topics_that_are_created_in_steps_inherit_the_current_defaults():
-    bench = cluster()
+    bench = Bench(3)
     bench.do(AlterSettings(set_values={"log.retention.ms": "5"}))
     prepared = run_all(bench.controller.preparing(CreateTopics(topics=(NewTopic(name="t"),))))
     assert prepared.created.image.topic_by_name("t").settings.retention_ms == 5
@@ -81,7 +75,7 @@ def test_topics_that_are_created_in_steps_inherit_the_current_defaults():
     ],
 )
 def test_no_default_endangers_state(name, config):
-    earlier, later = cluster(), cluster()
+    earlier, later = Bench(3), Bench(3)
     expected = create(earlier, name, config)
     for bench in (earlier, later):
         bench.do(AlterGroupConfig(group="g", set_values={"queue.dead.letter.topic": "letters"}))
@@ -94,7 +88,7 @@ def test_no_default_endangers_state(name, config):
     list(permutations([CreateTopics(topics=(NewTopic(name="t"),)), NAME_LETTERS, AlterSettings(set_values=HARSH)])),
 )
 def test_dead_letters_are_protected_in_any_order_and_without_overrides(requests):
-    bench = cluster()
+    bench = Bench(3)
     expected = create(bench, "other", {})
     for request in requests:
         bench.do(request)
@@ -105,7 +99,7 @@ def test_dead_letters_are_protected_in_any_order_and_without_overrides(requests)
 
 
 def test_a_dead_letter_topic_that_is_created_in_steps_is_protected():
-    bench, request = cluster(), CreateTopics(topics=(NewTopic(name="t"),))
+    bench, request = Bench(3), CreateTopics(topics=(NewTopic(name="t"),))
     bench.do(AlterSettings(set_values=HARSH))
     prepared = run_all(bench.controller.preparing(request))
     bench.do(NAME_LETTERS)
@@ -114,7 +108,7 @@ def test_a_dead_letter_topic_that_is_created_in_steps_is_protected():
 
 
 def test_a_queue_inherits_safer_values_and_keeps_its_retention():
-    bench = cluster()
+    bench = Bench(3)
     bench.do(AlterSettings(set_values={"log.retention.ms": "-1", "min.insync.replicas": "3"}))
     queue = create(bench, "t", {"queue.group": "g"})
     assert (queue.retention_ms, queue.min_insync_replicas) == (None, 3)
@@ -124,7 +118,7 @@ def test_a_queue_inherits_safer_values_and_keeps_its_retention():
 
 @pytest.mark.parametrize("key", ["restore.id", "standby.source"])
 def test_a_closed_copy_keeps_its_values_when_it_is_opened(key):
-    bench = cluster()
+    bench = Bench(3)
     bench.do(AlterSettings(set_values={"log.retention.ms": "-1"}))
     expected = create(bench, "original", {})
     create(bench, "t", {key: "east"})
@@ -134,7 +128,7 @@ def test_a_closed_copy_keeps_its_values_when_it_is_opened(key):
 
 
 def test_a_copy_has_the_settings_of_its_original_under_any_defaults():
-    bench, values = cluster(), {"retention.ms": "9", "retention.bytes": "0"}
+    bench, values = Bench(3), {"retention.ms": "9", "retention.bytes": "0"}
     expected = create(bench, "original", values)
     bench.do(AlterSettings(set_values=HARSH))
     overrides = overrides_of_copy("t", values, values.keys(), defaults_in(HARSH))
@@ -143,7 +137,7 @@ def test_a_copy_has_the_settings_of_its_original_under_any_defaults():
 
 
 def test_a_default_must_not_contradict_a_tiered_topic():
-    bench = cluster()
+    bench = Bench(3)
     create(bench, "tiered", {})
     tiered = {"remote.storage.enable": "true", "local.retention.ms": "10"}
     bench.do_records([ConfigRecord(topic="tiered", key=key, value=value) for key, value in tiered.items()])
@@ -152,14 +146,9 @@ def test_a_default_must_not_contradict_a_tiered_topic():
 
 
 def test_an_inherited_minimum_clears_the_eligible_leaders():
-    bench = cluster()
+    bench = Bench(3)
     create(bench, "t", {})
     bench.alter((0,))
     assert bench.part().eligible_leader_replicas == (1, 2)
     bench.do(AlterSettings(set_values={"min.insync.replicas": "1"}))
     assert bench.part().eligible_leader_replicas == ()
-
-
-def test_defaults_need_every_node_to_know_them():
-    with pytest.raises(UnsupportedVersion, match="feature level 4"):
-        cluster(3).do(AlterSettings(set_values={"log.retention.ms": "-1"}))

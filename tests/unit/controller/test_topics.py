@@ -16,6 +16,7 @@ from logcluster.core.controller.requests import (
     DrainBroker,
     NewTopic,
 )
+from logcluster.core.metadata.records import ConfigRecord
 from logcluster.model.errors import (
     InvalidConfig,
     InvalidPartitions,
@@ -26,7 +27,6 @@ from logcluster.model.errors import (
     TopicAlreadyExists,
     UnknownTopicId,
     UnknownTopicOrPartition,
-    UnsupportedVersion,
 )
 from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
 
@@ -51,10 +51,9 @@ def test_impossible_names_are_refused(bench, name):
     assert refusal(bench, name=name) is InvalidTopic
 
 
-def test_two_underscores_are_for_users_too_once_every_node_knows_the_clusters_own_topics(bench):
-    """Debezium and Cruise Control call their topics so; nodes of the first level take these for the cluster's own."""
+def test_two_underscores_are_for_users_too(bench):
+    """Debezium and Cruise Control call their topics so."""
     names = ("__debezium-heartbeat.db", "__CruiseControlMetrics")
-    assert {refusal(bench, name=name) for name in names} == {UnsupportedVersion}
     create(bench, *(NewTopic(name=name) for name in names))
     assert bench.image.topic_ids.keys() == set(names)
     bench.do(CreatePartitions(topic=names[0], partitions=2))
@@ -239,3 +238,18 @@ def test_a_thousand_partitions_take_less_than_a_second():
     controller.replay(result.records, index=99, term=1)
     assert process_time() - started < 1.0
     assert controller.state.partition_count == 1_000
+
+
+def test_a_new_topic_has_no_limit_on_timestamps():
+    bench = Bench(3)
+    bench.topic()
+    assert bench.image.topic_by_name("t").config == {}
+
+
+def test_a_setting_of_another_version_can_be_taken_back():
+    bench = Bench(3)
+    bench.topic()
+    bench.do_records([ConfigRecord(topic="t", key="of.tomorrow", value="1")])
+    bench.controller.check()
+    bench.do(AlterTopicConfig(topic="t", set_values={}, unset_keys=("of.tomorrow",)))
+    assert bench.image.topic_by_name("t").config == {}

@@ -5,14 +5,11 @@ from support.core.controller_bench import Bench
 
 from logcluster.core.controller.requests import DrainBroker, ElectLeaders, FenceBroker
 from logcluster.core.health.evidence import Symptom
-from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.wire.records import decode_snapshot, encode_snapshot
 
 
-def cluster(brokers=3, *, level=4):
-    bench = Bench(brokers)
-    bench.do_records([FeatureLevelRecord(feature_level=level)])
-    return bench
+def cluster(brokers=3):
+    return Bench(brokers)
 
 
 def run(bench, seconds=1, *, slow=None):
@@ -103,13 +100,12 @@ def test_an_impaired_broker_that_falls_silent_has_not_recovered():
     run(bench, slow=0)
     bench.fence(0)
     assert run(bench, 60) == [0]
-    bench.join(0, incarnation=b"b", feature_level_max=4)
+    bench.join(0, incarnation=b"b")
     assert run(bench) == []
 
 
-def test_nobody_is_impaired_without_a_replacement_or_beside_older_nodes():
+def test_nobody_is_impaired_without_a_replacement():
     assert run(cluster(1), slow=0) == []
-    assert run(cluster(level=3), slow=0) == []
 
 
 @pytest.mark.parametrize(

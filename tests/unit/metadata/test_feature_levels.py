@@ -6,17 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from logcluster.core.metadata import topic_config
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, level_needed
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import (
     ClusterRecord,
-    ConfigRecord,
     FeatureLevelRecord,
-    GroupConfigRecord,
     TopicRecord,
 )
-from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig, validate_overrides
+from logcluster.core.metadata.topic_config import TopicConfig, validate_overrides
 from logcluster.model.errors import CoordinatorNotAvailable, InvalidConfig, UnsupportedVersion
 from logcluster.model.ids import TopicId
 from logcluster.model.invariants import InvariantViolation
@@ -25,14 +22,6 @@ from logcluster.wire.records import decode_batch, decode_snapshot, encode_batch,
 
 RAISED = FeatureLevelRecord(feature_level=2)
 BASE = (ClusterRecord(cluster_id="c"), TopicRecord(name="t", topic_id=TopicId(b"t" * 16)))
-
-
-@pytest.fixture
-def newer_setting(monkeypatch: pytest.MonkeyPatch) -> str:
-    """A setting that came with level 2."""
-    key = replace(CONFIG_KEYS["segment.ms"], feature_level=2)
-    monkeypatch.setitem(topic_config.STORED_KEYS, key.name, key)  # type: ignore[arg-type]  # a dict behind its Mapping
-    return key.name
 
 
 def test_the_level_is_part_of_the_image_and_of_its_snapshot() -> None:
@@ -58,31 +47,6 @@ def test_at_the_first_level_nothing_is_written_that_its_nodes_refuse() -> None:
     assert records_pb2.MetadataBatch.FromString(encode_batch(BASE)).version == 1
 
 
-def test_what_came_with_a_level_cannot_be_written_below_it(newer_setting: str) -> None:
-    setting = ConfigRecord(topic="t", key=newer_setting, value="7")
-    for record in (RAISED, setting):
-        assert level_needed(record) == 2
-        with pytest.raises(InvariantViolation, match="below its feature level"):
-            encode_batch([record], feature_level=1)
-        assert decode_batch(encode_batch([record], feature_level=2)) == (record,)
-
-
-@pytest.mark.parametrize("key", ["queue.paused", "of.tomorrow"])
-@pytest.mark.parametrize("value", ["true", None])
-def test_settings_of_groups_cannot_be_written_below_their_level(key: str, value: str | None) -> None:
-    """The released nodes of level 1 would stop at such a record."""
-    record = GroupConfigRecord(group="jobs", key=key, value=value)
-    with pytest.raises(InvariantViolation, match="below its feature level"):
-        encode_batch([record], feature_level=1)
-    assert decode_batch(encode_batch([record], feature_level=2)) == (record,)
-
-
-def test_topics_that_older_nodes_would_take_for_the_clusters_own_wait_for_their_level() -> None:
-    names = ("__consumer_offsets", "__timers", "__debezium-heartbeat.db", "t")
-    records = [TopicRecord(name=name, topic_id=TopicId(b"t" * 16)) for name in names]
-    assert [level_needed(record) for record in records] == [1, 1, 2, 1]
-
-
 def test_metadata_of_a_level_that_this_program_does_not_know_is_refused() -> None:
     newer = records_pb2.MetadataBatch(version=FEATURE_LEVEL_MAX + 1).SerializeToString()
     with pytest.raises(UnsupportedVersion, match=f"too old .* at level {FEATURE_LEVEL_MAX + 1}") as caught:
@@ -103,23 +67,6 @@ def test_a_raise_to_an_unknown_level_is_refused_whatever_version_its_entry_state
         decode(message(version=1, records=[raised]).SerializeToString())
 
 
-def test_a_setting_of_a_higher_level_is_refused_with_the_next_step(newer_setting: str) -> None:
-    with pytest.raises(InvalidConfig, match="requires feature level 2, but the cluster is at level 1") as caught:
-        validate_overrides({newer_setting: "7"}, feature_level=1)
-    assert caught.value.definite
-    assert "cluster upgrade" in caught.value.hint
-    validate_overrides({newer_setting: "7"}, feature_level=2)
-
-
-def test_compaction_waits_for_the_level_at_which_every_node_can_read_it() -> None:
-    validate_overrides({"cleanup.policy": "delete"}, feature_level=1)
-    with pytest.raises(InvalidConfig, match="requires feature level 2"):
-        validate_overrides({"cleanup.policy": "compact"}, feature_level=1)
-    validate_overrides({"cleanup.policy": "compact"}, feature_level=2)
-    written = [ConfigRecord(topic="t", key="cleanup.policy", value=value) for value in ("delete", "compact", None)]
-    assert [level_needed(record) for record in written] == [1, 2, 1]
-
-
 @pytest.mark.parametrize(
     ("text", "is_compacted", "is_deleted"),
     [
@@ -137,7 +84,7 @@ def test_cleanup_policies_read_as_in_kafka(text: str, is_compacted: bool, is_del
 @pytest.mark.parametrize("text", ["", "compress", "compact;delete", "compact,"])
 def test_another_cleanup_policy_is_refused(text: str) -> None:
     with pytest.raises(InvalidConfig, match="must be delete, compact, or compact,delete"):
-        validate_overrides({"cleanup.policy": text}, feature_level=2)
+        validate_overrides({"cleanup.policy": text})
 
 
 def test_a_committed_setting_of_another_version_changes_nothing() -> None:
@@ -145,12 +92,7 @@ def test_a_committed_setting_of_another_version_changes_nothing() -> None:
         {"retention.ms": "5"}
     )
     with pytest.raises(InvalidConfig, match=r"unknown topic setting 'of\.tomorrow'"):
-        validate_overrides({"of.tomorrow": "1"}, feature_level=FEATURE_LEVEL_MAX)
-
-
-def test_no_setting_needs_a_level_that_does_not_exist() -> None:
-    for key in CONFIG_KEYS.values():
-        assert key.feature_level <= FEATURE_LEVEL_MAX, key.name
+        validate_overrides({"of.tomorrow": "1"})
 
 
 def test_a_service_that_some_nodes_do_not_know_is_refused_for_certain() -> None:

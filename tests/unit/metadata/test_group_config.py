@@ -88,25 +88,25 @@ def test_equal_settings_are_parsed_once():
 )
 def test_a_bad_value_is_refused_with_what_is_allowed(key, value, said):
     with pytest.raises(InvalidConfig, match=said) as caught:
-        check_overrides(GROUP_CONFIG_KEYS, "group", {key: value}, feature_level=2)
+        check_overrides(GROUP_CONFIG_KEYS, "group", {key: value})
     assert caught.value.facts["key"] == key
 
 
 def test_an_unknown_setting_is_refused_with_the_nearest_first():
     with pytest.raises(InvalidConfig, match=r"unknown group setting 'queue\.pause'") as caught:
-        check_overrides(GROUP_CONFIG_KEYS, "group", {"queue.pause": "true"}, feature_level=2)
+        check_overrides(GROUP_CONFIG_KEYS, "group", {"queue.pause": "true"})
     assert caught.value.hint == "did you mean queue.paused? `logcluster queue policy show GROUP` lists the settings"
 
 
 def test_a_queue_setting_of_topics_is_refused_with_its_owner():
     with pytest.raises(InvalidConfig) as caught:
-        check_overrides(GROUP_CONFIG_KEYS, "group", {"queue.length.max": "1"}, feature_level=3)
+        check_overrides(GROUP_CONFIG_KEYS, "group", {"queue.length.max": "1"})
     assert caught.value.hint.endswith("Some queue settings belong to the topic instead")
 
 
 def test_a_duration_with_a_unit_is_converted_in_the_hint():
     with pytest.raises(InvalidConfig) as caught:
-        check_overrides(GROUP_CONFIG_KEYS, "group", {"queue.retry.backoff.ms": "7d"}, feature_level=2)
+        check_overrides(GROUP_CONFIG_KEYS, "group", {"queue.retry.backoff.ms": "7d"})
     assert caught.value.hint == "use a number of milliseconds without a unit: 7d is 604800000"
 
 
@@ -126,19 +126,3 @@ def test_groups_whose_name_no_topic_can_have_do_not_share_dead_letters():
     assert len(set(topics)) == len(groups)
     for topic in topics:
         check_topic_name(topic)
-
-
-@pytest.mark.parametrize(
-    ("name", "value", "level"),
-    [
-        ("queue.end.action", "block", 2),
-        ("queue.end.action", None, 2),
-        ("queue.end.action", "route", 3),
-        ("queue.expired.action", "drop", 2),
-        ("queue.expired.action", "route", 3),
-        ("queue.redelivery", "plain", 3),
-        ("queue.priority.max", "9", 3),
-    ],
-)
-def test_only_new_values_need_feature_level_three(name, value, level):
-    assert GROUP_CONFIG_KEYS[name].level_of(value) == level

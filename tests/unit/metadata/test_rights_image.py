@@ -2,7 +2,6 @@
 
 import pytest
 
-from logcluster.core.metadata.feature_levels import level_needed
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import (
     AclRecord,
@@ -52,13 +51,6 @@ def image_of(*records):
 
 def test_every_record_survives_the_log():
     assert list(decode_batch(encode_batch(EVERY_KIND, feature_level=2))) == EVERY_KIND
-
-
-@pytest.mark.parametrize("record", EVERY_KIND, ids=lambda record: type(record).__name__)
-def test_no_record_is_written_that_an_older_node_could_not_read(record):
-    assert level_needed(record) == 2
-    with pytest.raises(InvariantViolation, match="below its feature level"):
-        encode_batch([record], feature_level=1)
 
 
 def test_the_image_has_what_was_written_last_and_a_snapshot_gives_it_back():

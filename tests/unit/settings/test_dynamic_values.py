@@ -10,13 +10,12 @@ from logcluster.config.live import LiveSettings
 from logcluster.core.controller.requests import AlterSettings
 from logcluster.core.controller.settings import alter_settings
 from logcluster.core.metadata.image import EMPTY
-from logcluster.core.metadata.records import FeatureLevelRecord, NodeSettingRecord
+from logcluster.core.metadata.records import NodeSettingRecord
 from logcluster.model.caller import Caller
-from logcluster.model.errors import InvalidConfig, InvalidRequest, NotFound, UnsupportedVersion
-from logcluster.model.invariants import InvariantViolation
+from logcluster.model.errors import InvalidConfig, InvalidRequest, NotFound
 from logcluster.rpc.lane.connection_slots import RESCUE, ConnectionSlots
 from logcluster.rpc.request_budget import RequestBudget
-from logcluster.wire.records import decode_snapshot, encode_batch, encode_snapshot
+from logcluster.wire.records import decode_snapshot, encode_snapshot
 
 REQUIRED = ["cluster.id=c", "node.id=1", 'quorum.voters=["1@127.0.0.1:7071"]', "data.dir=/d"]
 CONFIG = load(None, REQUIRED)
@@ -119,15 +118,10 @@ def test_credentials_in_a_url_are_hidden():
     assert public_text("https://me:p@ss@idp.example/keys?token=x") == "https://[hidden]@idp.example/keys?[hidden]"
 
 
-def test_stored_values_survive_a_snapshot_and_need_feature_level_3():
+def test_stored_values_survive_a_snapshot():
     records = [NodeSettingRecord(node_id=node_id, key="log.level", value="debug") for node_id in (None, 0)]
-    image, _ = EMPTY.apply([FeatureLevelRecord(feature_level=3), *records], offset=1, term=1)
+    image, _ = EMPTY.apply(records, offset=1, term=1)
     assert decode_snapshot(encode_snapshot(image), offset=1, term=1).node_settings.keys() == {None, 0}
-    with pytest.raises(InvariantViolation):
-        encode_batch(records, feature_level=2)
-    older, _ = EMPTY.apply([FeatureLevelRecord(feature_level=2)], offset=1, term=1)
-    with pytest.raises(UnsupportedVersion, match="feature level 3"):
-        alter_settings(AlterSettings(set_values={"log.level": "debug"}), older, lambda *_: [], index=2)
 
     # Node 0 is neither a broker nor a voter any more.
     with pytest.raises(NotFound):

@@ -10,9 +10,8 @@ from typing import Final, NamedTuple
 from logcluster.broker.requests.admin import ConfigValue
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
-from logcluster.core.metadata.inert_configs import INERT_CONFIGS_LEVEL, INERT_KEYS
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY
-from logcluster.core.metadata.topic_config import REMOTE_STORAGE_KEY, STORED_KEYS
+from logcluster.core.metadata.topic_config import STORED_KEYS
 from logcluster.core.metadata.topic_defaults import CLUSTER_NAMES
 from logcluster.model.errors import InvalidConfig
 
@@ -114,8 +113,9 @@ class SettingNames(NamedTuple):
         ]
 
 
-_REPLICA_LISTS: Final = frozenset({FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY})
-_LISTS: Final = _REPLICA_LISTS | frozenset({"cleanup.policy", "queue.retry.delays.ms", "queue.retry.errors"})
+_LISTS: Final = frozenset(
+    {FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY, "cleanup.policy", "queue.retry.delays.ms", "queue.retry.errors"}
+)
 _INTS: Final = frozenset(
     {"max.message.bytes", "min.insync.replicas", "segment.bytes", "index.interval.bytes", "segment.index.bytes"}
 )
@@ -136,45 +136,6 @@ def type_of(key: ConfigKey) -> ConfigType:
             return ConfigType.DOUBLE
         case _:
             return ConfigType.STRING
-
-
-_TIERING_OPTIONS: Final = ("local.retention.bytes", "local.retention.ms", "remote.log.copy.disable")
-
-
-def storable_values(values: Mapping[str, str], overrides: Mapping[str, str], *, feature_level: int) -> dict[str, str]:
-    """Below feature level 4, drop what earlier releases accepted and ignored, because it may not be storable.
-
-    These are the configs without an effect, empty lists of replicas, and the tiering configs of untiered topics.
-
-    Args:
-        values: the settings that a client sets.
-        overrides: those that the topic has.
-    """
-    if feature_level >= INERT_CONFIGS_LEVEL:
-        return dict(values)
-    values = {
-        name: value
-        for name, value in values.items()
-        if not (name in INERT_KEYS and _can_store(INERT_KEYS[name], value, INERT_CONFIGS_LEVEL))
-        and (name, value) != ("partitioner", STORED_KEYS["partitioner"].default)  # tools copy described defaults
-        and (value or name not in _REPLICA_LISTS or name in overrides)
-    }
-    enable = {**overrides, **values}.get(REMOTE_STORAGE_KEY, "false")
-    if enable.lower() != "false":
-        return dict(values)
-    return {
-        name: value
-        for name, value in values.items()
-        if name not in (REMOTE_STORAGE_KEY, *_TIERING_OPTIONS) or _can_store(STORED_KEYS[name], value, feature_level)
-    }
-
-
-def _can_store(key: ConfigKey, value: str, feature_level: int) -> bool:
-    try:
-        key.parse(value)
-    except ValueError:
-        return False
-    return key.level_of(value) <= feature_level
 
 
 OF_TOPICS: Final = SettingNames(

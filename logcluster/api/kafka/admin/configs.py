@@ -14,7 +14,6 @@ from logcluster.api.kafka.admin.config_entries import (
     OF_TOPICS,
     ConfigEntry,
     ConfigSource,
-    storable_values,
 )
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi
@@ -214,10 +213,7 @@ class ConfigRequests:
                 topic = image.topic_by_name(name)
                 overrides = {} if topic is None else topic.config
                 changes = changes_of(edits(asked, overrides), OF_TOPICS, overrides)
-                values = storable_values(changes.set_values, overrides, feature_level=image.feature_level)
-                return AlterTopicConfig(
-                    topic=name, set_values=values, unset_keys=changes.unset_keys, validate_only=validate_only
-                )
+                return AlterTopicConfig(topic=name, validate_only=validate_only, **changes._asdict())
             case Resource.GROUP:
                 overrides = image.group_config(name)
                 changes = changes_of(edits(asked, overrides), OF_GROUPS, overrides)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry, storable_values
+from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
 from logcluster.api.kafka.errors import POLICY_VIOLATION, error_code, error_fields
@@ -74,7 +74,7 @@ class TopicRequests:
             try:
                 if error is not None:
                     raise error
-                new = _new_topic(topic, self.partitions, self._brokers.image.feature_level)
+                new = _new_topic(topic, self.partitions)
                 self._changes.check(request.caller, CreateTopics(topics=(new,)))
                 wanted.append(new)
             except LogClusterError as refusal:
@@ -218,7 +218,7 @@ def _each_once(topics: Sequence[Any]) -> list[tuple[Any, LogClusterError | None]
     ]
 
 
-def _new_topic(asked: Any, partitions_default: int, feature_level: int) -> NewTopic:
+def _new_topic(asked: Any, partitions_default: int) -> NewTopic:
     """Raises: InvalidPartitions, InvalidReplicationFactor, InvalidReplicaAssignment, InvalidRequest, InvalidConfig."""
     without_value = [entry.name for entry in asked.configs if entry.value is None]
     if without_value:
@@ -227,7 +227,6 @@ def _new_topic(asked: Any, partitions_default: int, feature_level: int) -> NewTo
             hint="give each config a value, or omit it",
         )
     config = dict(filter(None, (OF_TOPICS.take(entry.name, entry.value) for entry in asked.configs)))
-    config = storable_values(config, {}, feature_level=feature_level)
     if asked.assignments:
         if asked.num_partitions != UNSET or asked.replication_factor != UNSET:
             raise InvalidRequest(

@@ -9,7 +9,6 @@ standalone consumer.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
@@ -44,14 +43,9 @@ UNKNOWN: Final = -1
 
 
 class GroupOffsetRequests:
-    """Handles offset requests for the groups that this broker coordinates, whatever their type.
+    """Handles offset requests for the groups that this broker coordinates, whatever their type."""
 
-    Args:
-        allows_negative: whether the cluster's feature level permits negative offsets.
-    """
-
-    def __init__(self, groups: GroupRequests, *, allows_negative: Callable[[], bool] = lambda: True) -> None:
-        self._allows_negative = allows_negative
+    def __init__(self, groups: GroupRequests) -> None:
         self._groups = groups
 
     def served(self) -> tuple[Served, ...]:
@@ -68,9 +62,7 @@ class GroupOffsetRequests:
         """Keep offsets; every error is one of partitions."""
         response = OFFSET_COMMIT.response
         part = response.OffsetCommitResponseTopic
-        errors = await commit_each(
-            self._groups, caller, request, partial(_commit, allow_negative=self._allows_negative())
-        )
+        errors = await commit_each(self._groups, caller, request, _commit)
         return response(
             topics=[
                 part(
@@ -210,7 +202,7 @@ def committer_id(member_id: str, generation: int) -> str | None:
     return member_id or (None if generation < 0 else "")
 
 
-def _commit(request: Any, *, allow_negative: bool) -> CommitOffsets:
+def _commit(request: Any) -> CommitOffsets:
     return CommitOffsets(
         group=request.group_id,
         member_id=committer_id(request.member_id, request.generation_id_or_member_epoch),
@@ -229,7 +221,7 @@ def _commit(request: Any, *, allow_negative: bool) -> CommitOffsets:
             for item in topic.partitions
         ),
         allow_out_of_range=True,
-        allow_negative=allow_negative,
+        allow_negative=True,
     )
 
 

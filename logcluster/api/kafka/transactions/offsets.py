@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi
@@ -28,14 +26,9 @@ WITHOUT_ANNOUNCEMENT: Final = 5
 
 
 class TransactionalOffsetRequests:
-    """Handles TxnOffsetCommit for the groups that this broker coordinates.
+    """Handles TxnOffsetCommit for the groups that this broker coordinates."""
 
-    Args:
-        allows_negative: whether the cluster's feature level permits negative offsets.
-    """
-
-    def __init__(self, groups: GroupRequests, *, allows_negative: Callable[[], bool] = lambda: True) -> None:
-        self._allows_negative = allows_negative
+    def __init__(self, groups: GroupRequests) -> None:
         self._groups = groups
 
     def served(self) -> tuple[Served, ...]:
@@ -46,9 +39,7 @@ class TransactionalOffsetRequests:
         """Hold offsets back until the transaction ends; every error is one of partitions."""
         response = TXN_OFFSET_COMMIT.response
         result = response.TxnOffsetCommitResponseTopic
-        errors = await commit_each(
-            self._groups, caller, request, partial(_commit, allow_negative=self._allows_negative())
-        )
+        errors = await commit_each(self._groups, caller, request, _commit)
         return response(
             topics=[
                 result(
@@ -65,7 +56,7 @@ class TransactionalOffsetRequests:
         )
 
 
-def _commit(request: Any, *, allow_negative: bool) -> CommitOffsets:
+def _commit(request: Any) -> CommitOffsets:
     # Older versions do not say which member commits.
     member_id = committer_id(request.member_id, request.generation_id)
     return CommitOffsets(
@@ -86,7 +77,7 @@ def _commit(request: Any, *, allow_negative: bool) -> CommitOffsets:
             for item in topic.partitions
         ),
         allow_out_of_range=True,
-        allow_negative=allow_negative,
+        allow_negative=True,
         transaction=TransactionIdentity(request.transactional_id, request.producer_id, request.producer_epoch),
         is_announced=request.version < WITHOUT_ANNOUNCEMENT,
     )

@@ -41,7 +41,6 @@ from logcluster.core.controller.requests import (
 from logcluster.core.controller.rights_requests import ImportRights
 from logcluster.core.controller.user_shares import UNLIMITED, UserShare
 from logcluster.core.metadata.config_keys import ConfigKey
-from logcluster.core.metadata.feature_levels import TOPIC_OWNERS_LEVEL
 from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, HIDDEN_KEYS, keys_of
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import STORED_KEYS
@@ -309,7 +308,7 @@ class AdminRequests:
             return UNLIMITED
         image = driver.committed
         is_node = caller.is_node or caller.principal == NODE_USER
-        if is_node or image.rights.is_open or image.feature_level < TOPIC_OWNERS_LEVEL:
+        if is_node or image.rights.is_open:
             return UNLIMITED
         if self._controller_access.may(caller, Operation.ALTER_CLUSTER):  # includes super users and restores
             return UNLIMITED

@@ -10,9 +10,7 @@ from support.core.controller_bench import Bench
 from logcluster.api.kafka.brokers import KafkaBrokers
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.model.errors import LogClusterError
 
 
@@ -25,11 +23,10 @@ class Cluster:
         log_starts: by topic and partition, for those that are led here: where the log starts after a deletion.
     """
 
-    def __init__(self, *, access: Access | None = None, feature_level: int = FEATURE_LEVEL_MAX) -> None:
+    def __init__(self, *, access: Access | None = None) -> None:
         self.bench: Any = Bench(3, demands_proof_of_nodes=True)
-        self.bench.do_records([FeatureLevelRecord(feature_level=feature_level)])
         for broker_id in range(3):
-            self.bench.beat(broker_id, demands_proof_of_nodes=True, feature_level_max=FEATURE_LEVEL_MAX)
+            self.bench.beat(broker_id, demands_proof_of_nodes=True)
         self.changes: list[Any] = []
         self.error: LogClusterError | None = None
         self.log_starts: dict[tuple[str, int], int | LogClusterError] = {}

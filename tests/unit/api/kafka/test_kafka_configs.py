@@ -10,7 +10,6 @@ import msgspec
 import pytest
 from kafka.protocol.admin import (
     AlterConfigsRequest,
-    CreateTopicsRequest,
     DescribeConfigsRequest,
     IncrementalAlterConfigsRequest,
 )
@@ -28,7 +27,6 @@ from logcluster.api.kafka.admin.configs import (
     ConfigRequests,
     Resource,
 )
-from logcluster.api.kafka.admin.topics import CREATE_TOPICS, TopicRequests
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.metadata import MetadataRequests
 from logcluster.config import load
@@ -223,8 +221,8 @@ async def test_settings_are_replaced_together(version: int) -> None:
     }
 
 
-async def test_configs_without_effect_are_dropped_below_level_4() -> None:
-    configured = Configured(Cluster(feature_level=3))
+async def test_the_configs_of_kafkas_own_tools_are_accepted() -> None:
+    configured = Configured()
     # Kafka Streams and Connect; an old Streams; MirrorMaker, which takes every default back.
     assert (
         await configured.alter(
@@ -244,6 +242,7 @@ async def test_configs_without_effect_are_dropped_below_level_4() -> None:
         "segment.bytes": "52428800",
         "retention.ms": "-1",
         "message.timestamp.type": "CreateTime",
+        "segment.index.bytes": "52428800",
         "remote.storage.enable": "false",
         "compression.type": "none",
     }
@@ -335,38 +334,11 @@ async def test_a_size_has_kafkas_type() -> None:
     assert entry.config_type == ConfigType.INT
 
 
-ONCE_IGNORED = {
-    "local.retention.ms": "999999999999",
-    "local.retention.bytes": "a lot",
-    "remote.log.copy.disable": "true",
-    "remote.log.delete.on.disable": "true",
-    "remote.storage.enable": "false",
-}
 """Release 0.2.0 accepted these."""
-
-
-@pytest.mark.parametrize(
-    ("feature_level", "stored"),
-    [(2, []), (3, ["local.retention.ms", "remote.log.copy.disable", "remote.storage.enable"])],
-)
-async def test_tiering_configs_that_were_ignored_are_still_accepted(feature_level: int, stored: list[str]) -> None:
-    configured = Configured(Cluster(feature_level=feature_level))
-    expected = {name: ONCE_IGNORED[name] for name in stored}
-    assert await configured.alter(*((name, Change.SET, value) for name, value in ONCE_IGNORED.items())) == 0
-    assert configured.overrides == expected
-    assert await configured.alter(*((name, Change.DELETE, None) for name in ONCE_IGNORED)) == 0
-    assert await configured.replace(**ONCE_IGNORED) == 0
-    assert configured.overrides == expected
-    cluster, topic = configured.cluster, CreateTopicsRequest.CreatableTopic
-    configs = [topic.CreatableTopicConfig(*entry) for entry in ONCE_IGNORED.items()]
-    new = topic(name="new", num_partitions=1, replication_factor=1, configs=configs)
-    await ask(CREATE_TOPICS, TopicRequests(cluster.requests, cluster.brokers).served(), 7, topics=[new], timeout_ms=999)
-    assert cluster.image.topics[cluster.image.topic_ids["new"]].config == expected
 
 
 async def test_the_configs_of_a_tiered_topic_are_validated() -> None:
     enable, invalid = ("remote.storage.enable", Change.SET, "true"), ("local.retention.ms", Change.SET, "1h")
-    assert await Configured(Cluster(feature_level=2)).alter(enable) == 40
     configured = Configured()
     assert await configured.alter(("remote.storage.enable", Change.SET, "yes")) == 40
     assert await configured.alter(enable, invalid) == 40
@@ -376,7 +348,7 @@ async def test_the_configs_of_a_tiered_topic_are_validated() -> None:
 
 
 async def test_every_topic_config_reads_back_as_set() -> None:
-    configured = Configured(Cluster(feature_level=4))
+    configured = Configured()
     wanted = {name: key.default for name, key in STORED_KEYS.items()} | {"segment.jitter.ms": "500", "flush.ms": "9"}
     assert await configured.alter(*((name, Change.SET, value) for name, value in wanted.items())) == 0
     described = (await configured.describe()).configs
@@ -389,7 +361,7 @@ async def test_every_topic_config_reads_back_as_set() -> None:
 
 
 async def test_topic_defaults_have_kafkas_sources_and_synonyms() -> None:
-    configured = Configured(Cluster(feature_level=4), retention_ms="5")
+    configured = Configured(retention_ms="5")
     cluster: Any = configured.cluster
     cluster.controller, cluster.committed, cluster.voter_ids = cluster, cluster.image, ()
     cluster.submit_nowait, cluster.requests._settings = cluster.submit, SimpleNamespace(static=CONFIG)

@@ -76,7 +76,7 @@ def test_what_is_served_is_told_to_every_client(pair: dict[str, Any]) -> None:
     frame, version = bytes.fromhex(pair["request"]), pair["version"]
     start = HEADER.size + HEADER.unpack_from(frame)[3] + (version >= API_VERSIONS.flexible_from)
     answers: list[Answer] = []
-    versions = ApiVersions((PRODUCE, FETCH), cluster_id="golden", broker_id=1, has_transactions=lambda: False)
+    versions = ApiVersions((PRODUCE, FETCH), cluster_id="golden", broker_id=1)
     versions.answer(Request(API_VERSIONS, version, 1, NOBODY, frame, start), answers.append)
     ((written,),) = answers  # type: ignore[misc]
     assert bytes(written)[:2] == bytes(2)

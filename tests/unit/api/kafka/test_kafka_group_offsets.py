@@ -162,11 +162,6 @@ async def test_a_negative_offset_is_stored_and_native_clients_see_none(world: Wo
     assert [(item.partition, item.offset) for item in committed_offsets(fetched.offsets)] == [(1, 3)]
 
 
-async def test_negative_offsets_wait_for_the_feature_level(world: World) -> None:
-    world.served = GroupOffsetRequests(world.groups.requests, allows_negative=lambda: False).served()
-    assert await world.commit(5, {"t-0": -2, "t-1": 3}) == {"t-0": InvalidRequest.code, "t-1": 0}
-
-
 async def test_a_consumer_that_never_subscribed_commits_with_its_own_member_id(world: World) -> None:
     standalone = {"member_id": "generated", "generation_id_or_member_epoch": -1}
     for offset in (1, 2):

@@ -7,7 +7,6 @@ import random
 
 import pytest
 
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.topic_config import validate_overrides
 from logcluster.sim.workload.administering import AdministeringActor
 from logcluster.sim.workload.options import WorkloadOptions
@@ -49,7 +48,7 @@ def test_every_run_has_a_strict_topic_and_an_idempotent_producer() -> None:
 def test_a_topic_is_what_its_config_says() -> None:
     for seed in SEEDS:
         for topic in drawn(seed).topics:
-            validate_overrides(topic.config, feature_level=FEATURE_LEVEL_MAX)
+            validate_overrides(topic.config)
             assert topic.config["min.insync.replicas"] == str(topic.min_isr)
             assert topic.is_durable == ("flush.mode" not in topic.config)
             assert topic.is_trimmed or "retention.ms" not in topic.config
