@@ -30,11 +30,10 @@ else:
 def why_not_callable(function: Callable[..., object], *, argument_count: int) -> str | None:
     """Return why a function cannot be called with this many positional arguments, or `None` if it can."""
     try:
-        signature = _signature(function, follow_wrapped=False)  # a decorator may supply arguments
-    except (TypeError, ValueError):
-        return None  # some builtins have no signature
-    try:
-        signature.bind(*[None] * argument_count)
+        # A decorator may supply arguments.
+        _signature(function, follow_wrapped=False).bind(*[None] * argument_count)
+    except ValueError:
+        pass  # some builtins have no signature
     except TypeError as error:
         return str(error)
     return None
