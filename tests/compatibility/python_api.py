@@ -51,14 +51,17 @@ def shown(root: Path) -> Entries:
     mentioned = set(mentioned_names(pages)) - rendered
     entries |= describe(mentioned, is_shown=lambda name, _: name in words)
 
-    parameters = " ".join(
-        str(annotation)
-        for name in entries
-        if inspect.isfunction(function := resolve(name.removesuffix("()")))
-        for parameter, annotation in function.__annotations__.items()
-        if parameter != "return"
-    )
-    for name in rendered | mentioned:
+    functions = [function for name in entries if inspect.isfunction(function := resolve(name.removesuffix("()")))]
+    annotations = [item for function in functions for item in function.__annotations__.items()]
+    parameters = " ".join(str(annotation) for name, annotation in annotations if name != "return")
+
+    # A function cannot be used without the exported types that it takes and returns.
+    types = set(re.findall(r"\w+", " ".join(str(annotation) for _, annotation in annotations)))
+    modules = [name for name, facts in entries.items() if facts == ["module"]]
+    needed = {f"{name}.{export}" for name in modules for export in exports(resolve(name)) & types} - set(entries)
+    entries |= describe(needed, is_shown=is_rendered)
+
+    for name in rendered | mentioned | needed:
         if isinstance(cls := resolve(name), type) and not is_built_by_users(cls, code, parameters):
             entries.pop(f"{name}()", None)
     return entries | {name: [] for name in fixtures(root) if name.split()[-1] in words}
