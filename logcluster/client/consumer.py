@@ -11,7 +11,6 @@ removed, such as a revoked permission; otherwise it waits for a `seek`.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
 from types import TracebackType
@@ -38,6 +37,7 @@ from logcluster.client.typed.formats import Formats
 from logcluster.model.errors import InvalidRequest, LogClusterError, ShuttingDown
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 
 logger = logging.getLogger("logcluster.client")
 
@@ -423,7 +423,7 @@ class Consumer(Generic[Value_co, Key_co]):
             return
         left_ms = max(0, deadline_ms - self._clock.monotonic_ms())
         try:
-            async with asyncio.timeout(left_ms / 1000):
+            async with time_limit(left_ms):
                 await fetcher.wait()
         except TimeoutError:
             return

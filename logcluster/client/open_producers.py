@@ -15,6 +15,7 @@ from logcluster.client.origin import Origin
 from logcluster.client.records import RecordsLost
 from logcluster.runtime.exits import at_exit
 from logcluster.runtime.threads import new_latch
+from logcluster.runtime.time_limit import time_limit
 
 if TYPE_CHECKING:
     from logcluster.client.producer import Producer
@@ -104,7 +105,7 @@ class OpenProducers:
 
     async def _flush(self) -> bool:
         with suppress(TimeoutError):
-            async with asyncio.timeout(EXIT_FLUSH_S):
+            async with time_limit(EXIT_FLUSH_S * 1000):
                 for producer in list(self._producers):
                     await producer.flush()
             return True

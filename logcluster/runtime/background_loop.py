@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, Protocol
 
 from logcluster.runtime.threads import NativeThread, current_thread_id
+from logcluster.runtime.time_limit import time_limit
 
 OWNER_CHECK_S: Final = 1.0
 CLOSE_TIMEOUT_S: Final = 2.0
@@ -81,7 +82,7 @@ class ThreadedLoop:
         if self._loop is not None and self._task is not None and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._task.cancel)
         try:
-            async with asyncio.timeout(CLOSE_TIMEOUT_S):
+            async with time_limit(CLOSE_TIMEOUT_S * 1000):
                 await self._ended.wait()
         except TimeoutError:
             return  # the thread is a daemon and has been asked to stop

@@ -6,6 +6,7 @@ import asyncio
 from contextlib import suppress
 
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.time_limit import time_limit
 
 
 class Interval:
@@ -27,7 +28,7 @@ class Interval:
         start_ms, left_ms = self._clock.monotonic_ms(), self._length_ms
         while left_ms > 0:
             with suppress(TimeoutError):
-                async with asyncio.timeout(None) as self._waiting:
+                async with time_limit(None) as self._waiting:
                     try:
                         await self._clock.sleep_ms(left_ms)
                         return

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
 from logcluster.model.errors import Disconnected
+from logcluster.runtime.time_limit import time_limit
 
 
 def resolve(future: asyncio.Future[None], error: BaseException | None) -> None:
@@ -40,7 +41,7 @@ class Signal:
         self._waiters[waiter] = None
         try:
             with suppress(TimeoutError):
-                async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
+                async with time_limit(timeout_ms):
                     await waiter
         finally:
             del self._waiters[waiter]
@@ -49,7 +50,7 @@ class Signal:
         """Wait until a condition holds, and return False if it does not in time."""
         if not condition():
             with suppress(TimeoutError):
-                async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
+                async with time_limit(timeout_ms):
                     while not condition():
                         await self.wait()
         return bool(condition())
@@ -70,7 +71,7 @@ class Interrupter:
     @asynccontextmanager
     async def guard(self, timeout_ms: int | None = None) -> AsyncIterator[None]:
         """Run a block until `interrupt`, which raises `Disconnected`, or the timeout, which raises `TimeoutError`."""
-        timeout = asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000)
+        timeout = time_limit(timeout_ms)
         self._timeouts[timeout] = False
         try:
             async with timeout:

@@ -6,7 +6,6 @@ left alone for a while, and lookups that find nothing are rationed.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
@@ -14,6 +13,7 @@ from typing import Final, NamedTuple
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB
 from logcluster.runtime.clock import Clock, SystemClock
+from logcluster.runtime.time_limit import time_limit
 from logcluster.schemas.cache import BoundedCache
 from logcluster.schemas.descriptions import TYPE_NAMES
 from logcluster.schemas.errors import RegistryUnavailable, RegistryUnreachable, SchemaNotFound
@@ -94,7 +94,7 @@ class SchemaDecoder:
     async def look_up(self, schema_id: int) -> None:
         """Load a schema, or remember that this failed."""
         try:
-            async with asyncio.timeout(LOOKUP_MS_MAX / 1000):
+            async with time_limit(LOOKUP_MS_MAX):
                 await self._load(schema_id)
             self.failure = None
         except TimeoutError:

@@ -6,7 +6,6 @@ and credentials reach only the configured addresses.
 
 from __future__ import annotations
 
-import asyncio
 import ssl
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing
@@ -22,6 +21,7 @@ from logcluster.model.limits import MIB
 from logcluster.model.tls import Tls
 from logcluster.rpc.tls import ClientTls
 from logcluster.runtime.clock import Clock
+from logcluster.runtime.time_limit import time_limit
 from logcluster.schemas.errors import (
     IncompatibleSchema,
     RegistryAccessDenied,
@@ -205,7 +205,7 @@ class Transport:
         else:
             login_hint = "use an https:// URL: credentials of a TLS connection are never sent over plain HTTP"
         try:
-            async with asyncio.timeout(timeout_ms / 1000):
+            async with time_limit(timeout_ms):
                 request = httpx.Request(method, url + target, headers=headers, content=content)
                 status, body = await self._exchange(request)
         except TimeoutError:

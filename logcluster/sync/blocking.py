@@ -6,7 +6,6 @@ lacks is looked up on the wrapped object.
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
@@ -18,6 +17,7 @@ from logcluster.client.futures import RecordFuture
 from logcluster.client.origin import inherited_error
 from logcluster.client.records import RecordAck
 from logcluster.model.errors import LogClusterError
+from logcluster.runtime.time_limit import time_limit
 from logcluster.sync.loop_thread import thread
 
 Item = TypeVar("Item")
@@ -212,7 +212,7 @@ class BlockingFuture:
         """
 
         async def wait() -> RecordAck:
-            async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
+            async with time_limit(timeout_ms):
                 return await self._future
 
         return self._future.result() if self._future.done() else thread.run(wait())

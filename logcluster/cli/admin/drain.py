@@ -29,6 +29,7 @@ from logcluster.cli.local_node import CONFIG_VARIABLE, own_configuration, own_se
 from logcluster.cli.output import done, note
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.stop_notice import stop_notice
+from logcluster.runtime.time_limit import time_limit
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client
@@ -252,7 +253,7 @@ class Watch:
         except BaseException:
             # There may be no controller left to ask. The drain then ends when the broker restarts.
             with suppress(TimeoutError, LogClusterError):
-                async with asyncio.timeout(UNDO_TIMEOUT_MS / 1000):
+                async with time_limit(UNDO_TIMEOUT_MS):
                     await self._undo()
             raise
         await self._undo()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -24,6 +23,7 @@ from logcluster.model.internal_topics import SCHEMAS_TOPIC, is_internal
 from logcluster.model.rights import CLUSTER_NAME, AclOperation, ResourceType
 from logcluster.runtime.fan_out import fan_out
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 
 if TYPE_CHECKING:
     from logcluster.client.admin.cluster import Admin
@@ -195,7 +195,7 @@ async def _offsets_at(
 async def _unless_refused(call: Awaitable[Found], timeout_ms: int | None = None) -> Found | None:
     """The right to delete records does not include the right to see everything around them."""
     try:
-        async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
+        async with time_limit(timeout_ms):
             return await call
     except (LogClusterError, TimeoutError):
         return None

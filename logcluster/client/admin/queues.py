@@ -6,7 +6,6 @@ exist. Listing and describing therefore query every broker. See docs/protocol/qu
 
 from __future__ import annotations
 
-import asyncio
 import builtins
 import shlex
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -56,6 +55,7 @@ from logcluster.model.queues import QueueStall
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.record.dead_letters import content_checksum
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 from logcluster.wire.coverage import coverage_of
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, queues_pb2 as pb
 from logcluster.wire.queue_stalls import stall_from_message
@@ -106,7 +106,7 @@ class QueueAdmin:
         """
         listings = await self.list(allow_partial=allow_partial)
         try:
-            async with asyncio.timeout(_PATIENCE_MS / 1000 if allow_partial else None):
+            async with time_limit(_PATIENCE_MS if allow_partial else None):
                 amqp = await self._routing.definitions(with_bindings=False)
         except (LogClusterError, TimeoutError) as error:
             if not allow_partial:

@@ -28,6 +28,7 @@ from logcluster.model.errors import (
     UnreleasedInstanceId,
 )
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 from logcluster.wire.status import error_from_detail, error_from_rpc
 
@@ -200,7 +201,7 @@ class Member:
     async def _pause(self, delay_ms: int) -> None:
         """Wait, unless there is a reason for a heartbeat at once."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(delay_ms / 1000):
+            async with time_limit(delay_ms):
                 await self._wake.wait()
 
     # -- changes of the assignment ---------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ from logcluster.client.handlers import HandlerRunner
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import ShuttingDown
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 
 Result = TypeVar("Result")
 RECORDS_PER_WORKER_MAX: Final = 100
@@ -102,7 +103,7 @@ class Processing:
     async def wait_until_over(self) -> None:
         """Wait for the handlers that run, of a consumer that stops; those that take too long are cancelled."""
         try:
-            async with asyncio.timeout(FINISH_MS_MAX / 1000):
+            async with time_limit(FINISH_MS_MAX):
                 await self._is_over.wait()
         except TimeoutError:
             self.fail(ShuttingDown("the consumer was closed, and its handlers did not finish in time"))

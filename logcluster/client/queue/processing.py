@@ -15,6 +15,7 @@ from logcluster.client.queue.leases import Lease
 from logcluster.client.records import Key, Value, place_of
 from logcluster.model.errors import ShuttingDown
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 
 logger = logging.getLogger("logcluster.client")
 
@@ -56,7 +57,7 @@ class Processing:
         self._handler = handler
         self._runner = runner
         self._source = source
-        self._timeout_s = None if timeout_ms is None else timeout_ms / 1000
+        self._timeout_ms = timeout_ms
         self._workers: list[asyncio.Task[None]] = []
         self._timeouts: dict[tuple[Lease, int], asyncio.Timeout] = {}
         """Of the handlers that are running, by delivery."""
@@ -97,7 +98,7 @@ class Processing:
     async def wait_until_over(self) -> None:
         """Wait for the handlers that run, of a queue that stops; those that take too long are cancelled."""
         try:
-            async with asyncio.timeout(FINISH_MS_MAX / 1000):
+            async with time_limit(FINISH_MS_MAX):
                 await self._is_over.wait()
         except TimeoutError:
             self._give_up()
@@ -121,8 +122,8 @@ class Processing:
         """Restart the time limit of the handlers that are working on these deliveries."""
         for delivery in deliveries:
             timeout = self._timeouts.get((delivery._lease, delivery.offset))
-            if self._timeout_s is not None and timeout is not None and not timeout.expired():
-                timeout.reschedule(asyncio.get_running_loop().time() + self._timeout_s)
+            if self._timeout_ms is not None and timeout is not None and not timeout.expired():
+                timeout.reschedule(asyncio.get_running_loop().time() + self._timeout_ms / 1000)
 
     async def _work(self) -> None:
         while not self._runner.is_closed and (delivery := await self._source.take()) is not None:
@@ -130,11 +131,11 @@ class Processing:
 
     async def _handle(self, delivery: Delivery) -> Outcome:
         try:
-            if self._timeout_s is None:
+            if self._timeout_ms is None:
                 await self._handler(delivery)
             else:
                 key = delivery._lease, delivery.offset
-                async with asyncio.timeout(self._timeout_s) as self._timeouts[key]:
+                async with time_limit(self._timeout_ms) as self._timeouts[key]:
                     try:
                         await self._handler(delivery)
                     finally:

@@ -34,6 +34,7 @@ from logcluster.model.errors import InvalidRequest, LogClusterError, ShuttingDow
 from logcluster.model.queues import QueueStall
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 
 PENDING_MAX: Final = 1_000
 """Handlers wait for outcomes when there are more without one."""
@@ -293,7 +294,7 @@ class Queue(Generic[Value_co, Key_co]):
                 return []
             else:
                 try:
-                    async with asyncio.timeout(left_ms / 1000):
+                    async with time_limit(left_ms):
                         await inbox.wait()
                 except TimeoutError:
                     pass

@@ -29,6 +29,7 @@ from logcluster.record.batch import DecodedRecord, decode_records
 from logcluster.record.header import iterate_headers
 from logcluster.rpc.lane.calls import ClientCall
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 from logcluster.wire.gen.logcluster.v1 import data_pb2, queues_pb2 as pb
 from logcluster.wire.queue_stalls import stall_from_message
 from logcluster.wire.status import error_from_rpc
@@ -142,7 +143,7 @@ class Session:
             stream.expire_in_silence(SILENCE_MS, GRACE_MS)
         messages = aiter(stream)
         try:
-            async with asyncio.timeout(OPEN_MS_MAX / 1000):
+            async with time_limit(OPEN_MS_MAX):
                 self._on_message(await anext(messages))
         except TimeoutError:
             raise RequestTimedOut(f"broker {self.broker_id} did not open the session in time") from None

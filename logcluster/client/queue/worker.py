@@ -43,6 +43,7 @@ from logcluster.model.queues import QueueStall
 from logcluster.model.rights import AclOperation
 from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 
 logger = logging.getLogger("logcluster.client")
@@ -155,7 +156,7 @@ class Worker:
         self._follow_metadata()
         self._scope.spawn(self._refresh(), name="refresh")
         try:
-            async with asyncio.timeout(self._context.options.request_timeout_ms / 1000):
+            async with time_limit(self._context.options.request_timeout_ms):
                 while not any(session.is_open for session, _ in self._sessions.values()):
                     self.raise_problem()
                     self._news.clear()
@@ -191,7 +192,7 @@ class Worker:
         """Wait for the outcomes of what was settled, and give everything else back, which is no failure."""
         self.inbox.end()
         try:
-            async with asyncio.timeout(FLUSH_MS_MAX / 1000):
+            async with time_limit(FLUSH_MS_MAX):
                 await self.settler.wait_all()
         except TimeoutError:
             self._warn_of_unconfirmed()

@@ -12,6 +12,7 @@ from logcluster.client.error_text import describe_error
 from logcluster.client.retry import RetryPolicy
 from logcluster.codecs.protocols import LookupNeeded
 from logcluster.model.errors import InvalidRequest, LogClusterError, RequestTimedOut
+from logcluster.runtime.time_limit import time_limit
 
 logger = logging.getLogger("logcluster.client")
 
@@ -57,7 +58,7 @@ async def look_up(
     last: LogClusterError = RequestTimedOut(f"the lookup of a codec for topic {topic!r} timed out", hint="")
     attempts = 0
     try:
-        async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1000):
+        async with time_limit(timeout_ms):
             while True:
                 try:
                     return await look_up_once(needed, count=count)

@@ -44,3 +44,20 @@ async def test_closing_warns_once_about_all_unconfirmed_records(caplog):
         await queue.process(work)
     [warning] = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
     assert "6 records" in warning and "offsets 0 to 5" in warning
+
+
+@in_virtual_time
+async def test_a_cancelled_task_still_closes_its_queue_completely(caplog):
+    async def handle(_): ...
+
+    async def work():
+        async with working(1) as (cluster, _, queue):
+            cluster.gate.clear()
+            await queue.process(handle)
+
+    task = asyncio.ensure_future(work())
+    await asyncio.sleep(1)
+    task.cancel()
+    await asyncio.wait([task])
+    assert task.cancelled()
+    assert "closed before the brokers confirmed" in caplog.text
