@@ -46,7 +46,7 @@ async def full_server(lane: Carrier) -> Endpoint:
 
 
 def refusal(error: BaseException | None) -> errors.LogClusterError:
-    """What a refused client is told, in terms that one of the first release knows."""
+    """What a refused client is told."""
     assert isinstance(error, AioRpcError)
     told = error_from_rpc(error)
     assert type(told) is errors.BrokerNotAvailable

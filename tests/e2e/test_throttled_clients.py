@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 import time
 import urllib.request
@@ -10,7 +9,6 @@ import urllib.request
 import pytest
 
 import logcluster
-from logcluster.core.metadata.feature_levels import RIGHTS_LEVEL
 from logcluster.model.rights import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, QuotaKey
 from logcluster.testing import Cluster
 
@@ -25,8 +23,6 @@ LEAST_S = len(VALUES) * 50_000 / RATE - 2
 async def test_writing_and_reading_take_the_time_that_the_quota_says() -> None:
     async with Cluster(brokers=1) as cluster:
         async with cluster.client() as client:
-            while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < RIGHTS_LEVEL:
-                await asyncio.sleep(0.05)  # a new cluster is raised when all of its nodes are heard
             quotas = {PRODUCER_BYTE_RATE: RATE, CONSUMER_BYTE_RATE: RATE, REQUEST_PERCENTAGE: 50}
             await client.admin.set_quotas({QuotaKey(user=""): quotas})
         for transport in ("lane", "grpc"):

@@ -40,7 +40,7 @@ _SEQUENCE_MODULUS: Final = SEQUENCE_MAX + 1
 _SNAPSHOT_MAGIC: Final = b"LCPS"
 _SNAPSHOT_VERSION: Final = 1
 _SNAPSHOT_VERSION_WITH_TRANSACTIONS: Final = 2
-"""Written only when there is something to say of transactions, so that older programs read what they can write."""
+"""Written only if the log has transactions."""
 _SNAPSHOT_VERSION_WITH_NUMBERS: Final = 3
 """Written only when producers keep their epoch over several transactions."""
 _SNAPSHOT_HEADER: Final = struct.Struct(">4sHIqI")

@@ -291,7 +291,7 @@ def test_an_address_in_use_cannot_be_bound_again() -> None:
     run_virtual(scenario)
 
 
-@pytest.mark.parametrize("life_interval_ms", [2_000, 10**9], ids=["today", "first release"])
+@pytest.mark.parametrize("life_interval_ms", [2_000, 10**9], ids=["with signs of life", "only answering pings"])
 def test_a_patient_call_waits_for_as_long_as_the_server_is_heard(life_interval_ms: int) -> None:
     async def scenario() -> int:
         async with World(options=LaneOptions(life_interval_ms=life_interval_ms)) as world:
