@@ -146,7 +146,7 @@ def _ablation(name: str) -> Callable[[], contextlib.AbstractContextManager[None]
 
     if name not in {**ablations.ABLATIONS, **ablations.DORMANT}:
         raise ValueError(f"unknown ablation {name!r}")
-    return lambda: ablations.apply(name)
+    return lambda: ablations.disabled(name)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

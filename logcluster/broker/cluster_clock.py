@@ -23,10 +23,12 @@ class ClusterTimeClock:
 
     def now_ms(self) -> int:
         wall_ms, cluster_ms = self.machine.now_ms(), self.monotonic_ms() + self.time.offset_ms
+        # ablation cluster-time: wall_ms
         return wall_ms if -TOLERANCE_MS <= wall_ms - cluster_ms <= TOLERANCE_MS else cluster_ms
 
     def stamp_ms(self) -> int:
         """See the function of this name."""
+        # ablation stamps-by-latest-clock: True
         if self.time.is_confirmed:
             return self.now_ms()
         wall_ms, now_ms = self.machine.now_ms(), self.monotonic_ms()

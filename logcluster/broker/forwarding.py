@@ -138,7 +138,15 @@ def append_locally(
     """
     errors: list[LogClusterError | None] = [None] * len(batches)
     incoming = [
-        IncomingBatch(item.topic, item.partition, item.topic_id, data, leader_epoch, index)
+        IncomingBatch(
+            item.topic,
+            item.partition,
+            item.topic_id,
+            data,
+            # ablation forwarder-names-leader-epoch: None
+            leader_epoch,
+            index,
+        )
         for index, (item, data, leader_epoch) in enumerate(batches)
     ]
 

@@ -74,6 +74,7 @@ class ClusterTime:
         """Take the last cluster time of the node's previous run. Call it before the first comparison."""
         offset_ms = recorded_ms - self._started_ms
         self.gap = range(recorded_ms + GRACE_MS_MIN, self.gap.stop)
+        # ablation clock-checked-against-last-run: False
         self._has_jumped_at_start = abs(offset_ms - self.offset_ms) > self._grace_ms
         self._recorded_offset_ms = max(offset_ms, self.offset_ms)
         self._set_latest(self._recorded_offset_ms)
@@ -153,6 +154,7 @@ class ClusterTime:
         if self._jump is None or not agree(self._jump.offset_ms, closest):
             # A jump soon after a start or another jump is usually a correction, so it is accepted sooner.
             grace_ms = min(self._grace_ms, max(GRACE_MS_MIN, now_ms - self._steady_since_ms))
+            # ablation clock-jump-grace: _Jump(closest, now_ms)
             self._jump = _Jump(closest, now_ms + grace_ms)
         return closest if may_jump and now_ms >= self._jump.accept_at_ms else None
 

@@ -58,6 +58,7 @@ class Sending:
         backend.admit(caller)
         topic = await backend.topic(caller, Operation.WRITE_TOPIC, request.topic)
         if request.abandoned_token:
+            # ablation messaging-epoch-after-giving-up: decode_token(request.abandoned_token)
             token = await self._in_next_epoch(decode_token(request.abandoned_token))
         else:
             nonce = backend.entropy.random_id()[:8]
@@ -77,6 +78,7 @@ class Sending:
         # A deposed leader would report a gap in the sequences, and fewer partitions would move keys back.
         await backend.catch_up(token.metadata_offset)
         topic = await backend.topic(caller, Operation.WRITE_TOPIC, request.topic)
+        # ablation retry-keeps-layout: token.layout != self._layout(caller, topic, token)
         if not request.is_retry and token.layout != self._layout(caller, topic, token):
             # The client must hold the new layout before it is used, or a retry would use the old one.
             return _response(await self._for_next_call(caller, topic, token))
@@ -86,6 +88,7 @@ class Sending:
         now_ms = stamp_ms(backend.clock)
         steps = pack(request.records, token.layout, now_ms=now_ms, batches_max=PRODUCER_BATCHES_REMEMBERED)
         packing = await run_in_turns(steps, backend.turns)
+        # ablation messaging-producer-in-token: Writer(caller, await self._ids.take(), token.producer_epoch)
         writer = Writer(caller, token.producer_id, token.producer_epoch)
         appender = Appender(backend, topic, writer, token.sequences, deadline_ms=deadline_ms)
         if packing.delayed:
@@ -100,6 +103,7 @@ class Sending:
         if cause is not None and not is_last_attempt and topic.topic_id in backend.image().topics:
             raise self._unfinished(cause)
         token = token._replace(sequences=appender.sequences)
+        # ablation epoch-after-failure: len(token.sequences) > SEQUENCES_MAX
         if errors or len(token.sequences) > SEQUENCES_MAX:
             token = await self._in_next_epoch(token)
         response = _response(await self._for_next_call(caller, topic, token), appender.throttle_ms)

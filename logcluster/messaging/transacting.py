@@ -210,6 +210,7 @@ class Transacting:
             run.task.cancel()
             with contextlib.suppress(LogClusterError):  # it has committed, or it will time out
                 await Coordinators(self._backend, run.caller, timeout_ms=TIMEOUTS_MS[0]).end(run.token, "abort")
+            # ablation messaging-abandoned-memory: skip
             self._forget(run)
 
         run.cancel_abort()
@@ -249,6 +250,7 @@ class Transacting:
             return _without_effect(Token(), cause)
         except LogClusterError as error:
             raise _unfinished(error) if error.retriable else _unknown(error) from error
+        # ablation messaging-retry-finds-commit: False
         if outcome == "commit":
             return _committed(following)
         return _without_effect(following.with_setbacks(max(setbacks, token.setbacks)), cause)

@@ -194,5 +194,6 @@ class Writes:
 
     async def _accept(self, group: str, topic: str, receipts: list[str]) -> None:
         if not await self._leases.accept_in_transaction(self._caller, group, topic, receipts, self._token.transaction):
+            # ablation messaging-lease-in-transaction: return
             self.loss = errors.InvalidRecordState(f"a lease of group {group!r} on topic {topic!r} has ended")
             raise self.loss

@@ -126,8 +126,10 @@ class LeaderEpochHistory:
         if last_epoch is None:
             return None
         end = self.end_offset_for(last_epoch, log_end_offset)
+        # ablation epoch-in-lookup-reply: end is None or end.end_offset >= position
         if end is None or (end.leader_epoch >= last_epoch and end.end_offset >= position):
             return None
+        # ablation epoch-in-lookup-reply: EpochEnd(last_epoch, end.end_offset)
         return end
 
     def truncation_offset(self, leader_end: EpochEnd, log_end_offset: int) -> tuple[int, bool]:

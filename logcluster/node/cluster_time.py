@@ -87,6 +87,7 @@ class ClusterTimeKeeper(Component):
         for broker in (*reversed(first_of_machines.values()), *brokers, *fenced):
             peers.setdefault(broker.broker_id, Endpoint(broker.host, broker.lane_port))
         peers.pop(context.node_id, None)
+        # ablation clocks-compared-at-start: []
         return list(peers.values())[:PEERS_MAX]
 
     def clocks(self) -> controller_pb2.NodeClocks:

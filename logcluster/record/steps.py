@@ -335,6 +335,7 @@ def check_in_steps(records: BatchRecords, keys: KeyWatch | None = None) -> Steps
     cost = 0
     for part_cost in _check_parts(records, keys):
         cost += part_cost
+        # ablation check-in-steps: False
         if cost >= STEP_COST_MAX:
             yield cost
             cost = 0

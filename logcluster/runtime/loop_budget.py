@@ -47,6 +47,7 @@ class LoopBudget:
     def spend(self, cost: int) -> None:
         """Charge completed work to this turn's budget."""
         self._cost += cost
+        # ablation full-turn-takes-no-more: False
         if self._cost >= TURN_COST_MAX:
             self.is_full = True
         if self._cost > CARRIED_COST_MAX and not self._is_armed:

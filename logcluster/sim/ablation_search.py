@@ -40,7 +40,7 @@ class Target:
 def with_known_catch(target: Target) -> Target:
     """Return the target with the scenario that catches it, or else with the seed that caught it last."""
     for scenario in SCENARIOS.values():
-        if scenario.ablation == target.name and scenario.patch is None:
+        if scenario.ablation == target.name:
             return replace(target, kind="scenario", scenario=scenario.name, expected=tuple(sorted(scenario.expected)))
     if (known := KNOWN_SEEDS.get(target.name)) is None:
         return target

@@ -286,7 +286,7 @@ def _run_cluster(options: RunOptions) -> RunResult:
         log = stack.enter_context(captured(world))
         hits = stack.enter_context(probes.counting())
         if options.ablation is not None:
-            stack.enter_context(ablations.apply(options.ablation))
+            stack.enter_context(ablations.disabled(options.ablation))
         if mqtt is not None:
             stack.enter_context(lowered(mqtt.limits))
         for part in (sqs, messaging, parts.tiering, parts.backup):
@@ -329,7 +329,7 @@ def _run_standby(options: RunOptions) -> RunResult:
     plan = options.plan or story.plan(lambda stream: _draw_plan(options, stream))
     drill = Drill(options.seed, world_options, story, plan, lambda finding: stop_at(world, findings, finding))
     world: World = drill.world
-    ablated = contextlib.nullcontext() if options.ablation is None else ablations.apply(options.ablation)
+    ablated = contextlib.nullcontext() if options.ablation is None else ablations.disabled(options.ablation)
     with captured(world) as log, probes.counting() as hits, ablated, drill.hooked():
         drive(world, drill.run, findings)
     return RunResult(

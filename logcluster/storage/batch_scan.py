@@ -142,6 +142,7 @@ def misplacement(
         field = file.read_at(position + size_bytes, _BASE_OFFSET_SIZE_BYTES)
     following = int.from_bytes(field, "big")
     # Anything lower is wrong wherever this batch belongs, such as the zeros of a torn write.
+    # ablation overlap-is-damage: False
     if expected_offset + header.last_offset_delta < following < header.next_offset:
         return f"offset {base_offset} follows a gap, and overlaps the next batch at offset {following}"
     return None
@@ -187,18 +188,21 @@ def pass_sound(
         following = position + _PREFIX_SIZE_BYTES + length
         next_offset = base_offset + last_offset_delta + 1
         if (
+            # ablation gap-needs-filler: base_offset < expected_offset
             base_offset != expected_offset
             or next_offset > end_offset
             or magic != MAGIC
             or not 0 <= count <= last_offset_delta + 1
             or last_offset_delta < 0
             or not position + HEADER_SIZE_BYTES <= following <= end_position
+            # ablation replica-checksum: skip
             or crc32c(data[position + ATTRIBUTES_POSITION : following]) != crc
         ):
             break
         if leader_epoch != epoch:
             if leader_epoch != NO_EPOCH or count:
                 break
+            # ablation fillers-not-served: skip
             fillers.append(position)
         position, expected_offset = following, next_offset
     return position, expected_offset

@@ -48,4 +48,5 @@ class CheckpointWrite:
         Raises:
             StorageFailure: the disk failed; the directory has stopped.
         """
+        # ablation rotation-before-checkpoint: self._write(self._checkpoints)
         self._write(self._checkpoints if self._is_covered else None)

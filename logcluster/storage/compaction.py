@@ -451,6 +451,7 @@ class _Output:
     def add(self, header: BatchHeader, data: bytes) -> None:
         """Append a batch; `header` is what it was, and may differ in size and number of records."""
         for filler in build_fillers(self._segment.next_offset, header.base_offset):
+            # ablation gaps-are-filled: skip
             self._put(filler)
         self._segment.note(self._segment.size_bytes, header, self._config.index_interval_bytes)
         self.note_marker(header, data)

@@ -63,6 +63,7 @@ class LastRun:
         boot_id = filesystem.boot_id()
         boot = _read_boot_file(filesystem, directory)
         checkpoints: dict[str, PartitionCheckpoint] | None
+        # ablation clean-stop-needs-checkpoints: True
         is_complete = False  # without the checkpoints, nothing shows that a log is shorter than it was
         try:
             checkpoints = read_partition_checkpoints(filesystem, directory)
@@ -77,6 +78,7 @@ class LastRun:
                 is_complete = checkpoints.keys() <= set(filesystem.list(directory))
         return cls(
             broker_epoch=broker_epoch,
+            # ablation clean-stop-needs-all-logs: broker_epoch is not None and not marker.get("unverified")
             was_verified=is_complete and broker_epoch is not None and not marker.get("unverified"),
             checkpoints=checkpoints,
             boot_id=boot_id,

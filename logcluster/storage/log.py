@@ -344,6 +344,7 @@ class PartitionLog:
         """Return what to store for an append that skips offsets."""
         probe("storage.log.gap")
         end_offset = headers[-1].next_offset
+        # ablation fillers-of-appends: True
         if end_offset - self.log_end_offset > FILLED_OFFSETS_MAX:
             self.files.allow_gaps(end_offset)
             return data, headers
@@ -449,6 +450,7 @@ class PartitionLog:
 
     def mark_flushed(self, offset: int, cut_count: int) -> None:
         """Record that everything below `offset` is durable, unless the log was truncated since `cut_count`."""
+        # ablation round-cut-count: False
         if cut_count != self.files.cut_count:
             probe("storage.flush.overtaken_by_truncation")
         elif offset > self.flushed_offset and self._health.failure is None:

@@ -170,6 +170,7 @@ class LogFiles:
         segment.has_gaps = self._history.has_gaps
         segment.has_transactions = self._history.transactions_from < OFFSET_MAX
         self.has_new_names = True
+        # ablation unjournaled-names: 0
         self.unjournaled_offset = base_offset
         self.segments.replace((), (segment,))
         self.note_unsynced(segment)
@@ -184,10 +185,12 @@ class LogFiles:
     def allow_gaps(self, end_offset: int) -> None:
         """From now on the log may have gaps, without fillers only below `end_offset`. It must have a segment."""
         # The journal copies appends from memory, where they have no fillers.
+        # ablation unjournaled-gap: skip
         self.unjournaled_offset = self.segments.segments[-1].next_offset
         if end_offset <= self._gaps_end_offset and self._history.has_gaps:
             return
         self._mark_gaps_end(max(end_offset, self._gaps_end_offset))
+        # ablation gaps-marker-sync: skip
         self.has_new_names = True
         if not self._history.has_gaps:
             self._history.allow_gaps()
@@ -198,6 +201,7 @@ class LogFiles:
         """From `offset` on, which is about to be appended, batches may belong to transactions."""
         probe("storage.log.first_transaction")
         self._history.expect_transactions(offset)
+        # ablation unjournaled-transaction: skip
         self.unjournaled_offset = offset
         if self.segments.active is not None:
             self.segments.active.has_transactions = True
@@ -312,6 +316,7 @@ class LogFiles:
             if segment is not active:
                 self._close_file(segment)
         failpoint("storage.log.truncate.before_small_files")
+        # ablation gaps-marker-truncated: self._mark_gaps_end(self._gaps_end_offset)
         self._mark_gaps_end(min(end_offset, self._gaps_end_offset))
         directory, log_directory = self._directories
         for name in HISTORY_FILES:

@@ -87,9 +87,11 @@ class PendingFlush:
         if not self.is_synced:
             about_to_sync()
             for file in self.files:
+                # ablation failed-fsync-stops: retry
                 file.sync()
 
     def _sync_directories(self, shared: set[str]) -> None:
+        # ablation directory-sync: ()
         for directory in self.directories:
             if directory not in shared:
                 self.filesystem.sync_dir(directory)

@@ -91,6 +91,7 @@ class LogHistory:
         # Going back to an older epoch changes the history too: its owner has dropped one that wrote nothing.
         if self.epochs.assign(leader_epoch, start_offset) or leader_epoch < self.latest_epoch:
             self.stale_files[LEADER_EPOCHS_FILE] = None
+            # ablation epochs-before-checkpoint: skip
             self._undescribed_from = min(self._undescribed_from, start_offset)
         self._changed()
 

@@ -203,6 +203,7 @@ class LogManager:
         def open_log(name: str) -> OpenedLog:
             if journal.writes:
                 segments = journal.writes.get(_key_of(self._metadata_of(name)), {})
+                # ablation journal-replay: replay(self._filesystem, join(self.directory, name), {})
                 replay(self._filesystem, join(self.directory, name), segments)
             if journal.is_missing:
                 mark_torn(self._filesystem, join(self.directory, name))
@@ -318,6 +319,7 @@ class LogManager:
         if log is None:
             metadata = PartitionMetadata(topic_partition, topic_id)
             log = self._new_log(metadata, None, config or self._config_for(topic_partition))
+            # ablation fence-at-recreation: skip
             self._fence(log)
             self._logs[key] = log
         elif config is not None:
@@ -517,6 +519,7 @@ class LogManager:
         self.prepare_checkpoint().run()
 
     def _write_checkpoint(self, checkpoints: dict[str, PartitionCheckpoint] | None, *, version: int) -> None:
+        # ablation retiring-before-checkpoint: checkpoints is None
         if not self._retire_journal() or checkpoints is None:
             return
         if version != self._checkpoint_version:
@@ -564,6 +567,7 @@ class LogManager:
 
     def _before_truncation(self, log: PartitionLog, offset: int) -> None:
         self._lower_checkpoint(log, offset)
+        # ablation fence-at-truncation: skip
         self._fence(log)
 
     def _fence(self, log: PartitionLog) -> None:
@@ -651,6 +655,7 @@ class LogManager:
                 checkpoints = self._final_checkpoints()
                 write_partition_checkpoints(self._filesystem, self.directory, checkpoints)
                 failpoint("storage.log_manager.close.before_clean_marker")
+                # ablation doubt-survives-shutdown: {"broker_epoch": broker_epoch, "unverified": False}
                 marker = {"broker_epoch": broker_epoch, "unverified": bool(self.unverified)}
                 write_checked(self._filesystem, self.directory, CLEAN_SHUTDOWN_FILE, marker)
                 failpoint("storage.log_manager.close.after_clean_marker")

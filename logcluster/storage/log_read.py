@@ -107,6 +107,7 @@ def _read_segment(
         )
         if is_wanted:
             problem = _damage(chunk, cursor, header) or problem or wrong_epoch(header, epochs)
+        # ablation passed-batch-checksum: False
         elif segment.has_gaps:  # damage to its size or its last offset would look like a gap behind it
             problem = _damage(chunk, cursor, header) or problem
         if problem is not None:
@@ -137,6 +138,7 @@ def _read_segment(
 
 
 def _damage(chunk: memoryview, cursor: int, header: BatchHeader) -> str | None:
+    # ablation replica-checksum: None
     return None if check_crc(chunk, cursor, header) else "a batch has an invalid checksum"
 
 

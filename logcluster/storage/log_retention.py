@@ -110,6 +110,7 @@ def count_deletable(
     size_bytes = sum(segment.size_bytes for segment in segments)
     count = 0
     for segment in segments:
+        # ablation retention-below-high-watermark: segment.size_bytes == 0
         if segment.next_offset > high_watermark or segment.size_bytes == 0:
             break
         size_bytes -= segment.size_bytes
@@ -146,6 +147,7 @@ def newest_ms(segments: Sequence[Segment], now_ms: int) -> int:
     Its largest timestamp, or else its last write. If the broker's clock was ahead then, that was no later than the
     writes to the segments that follow; `now_ms` when none of them helps.
     """
+    # ablation retention-by-last-write: True
     if is_plausible(segments[0].max_timestamp_ms, now_ms):
         return segments[0].max_timestamp_ms
     return next((written_ms for segment in segments if (written_ms := segment.last_write_ms) <= now_ms), now_ms)

@@ -22,6 +22,7 @@ GAPS: Final = "gaps-"
 
 def keeps_markers(boot: Mapping[str, object]) -> bool:
     """Whether the run that wrote this boot file moved the markers. A lost file must not turn the checks off."""
+    # ablation start-marker-without-boot-file: bool(boot.get("start_markers"))
     return not boot or bool(boot.get("start_markers"))
 
 

@@ -97,6 +97,7 @@ class RaftStore:
                 self._write_parts(write.snapshot)
             self._add(batch, write)
         failpoint("raft.store.before_write")
+        # ablation quorum-store-sync: with sync=False
         self._store.write(batch, sync=True)
         failpoint("raft.store.after_write")
 

@@ -53,6 +53,7 @@ class Recheck:
         """
         try:
             if self.journal is not None:  # the trial ignores a failed sync, so a checkpoint would drop the entries
+                # ablation write-back-before-recheck: skip
                 self.journal.sync_log(self.directory)
         except OSError as error:
             raise self.fail(storage_failure(error, self.directory)) from error

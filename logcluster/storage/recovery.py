@@ -141,6 +141,7 @@ class LogRecovery:
             return log
         log.is_finished = self._context.is_clean
         self._read_metadata()
+        # ablation merges-are-finished: skip
         finish_merge(self._filesystem, self._directory)
         bases = self._list_segments()
         self._check_first_segment(bases[0] if bases else 0)
@@ -149,6 +150,7 @@ class LogRecovery:
         log.log_end_offset = log.segments[-1].next_offset if log.segments else 0
         first = log.segments[0].base_offset if log.segments else 0
         log.log_start_offset = min(max(self._context.log_start_offset, first), log.log_end_offset)
+        # ablation middle-corruption-quarantine: False
         if log.log_end_offset < (self._context.recovery_point or 0):
             raise self._corrupt(
                 f"the log ends below its recovery point {self._context.recovery_point}", log.log_end_offset, 0
@@ -203,6 +205,7 @@ class LogRecovery:
         if base_offset <= log.marked_offset:
             return
         start_offset = max(log.marked_offset, self._context.log_start_offset)
+        # ablation start-marker: False
         if self._context.has_markers and base_offset > start_offset:
             problem = (
                 f"the segments below offset {base_offset} are missing (if no replica has them, stop the broker "
@@ -267,6 +270,7 @@ class LogRecovery:
         )
         # Without the partition's metadata file, only the index shows that a segment may hold aborted records.
         if segment is not None and segment.has_transactions and segment.next_offset <= self._transactions_from:
+            # ablation indexes-show-transactions: skip
             self._note_transaction(base_offset)
         return segment
 
@@ -295,8 +299,11 @@ class LogRecovery:
             position=0,
             end_position=file_size_bytes,
             expected_offset=segment.base_offset,
+            # ablation recovery-checksum: False
             verify=True,
             allow_gaps=self._log.metadata.has_gaps,
+            # ablation gaps-recovery-limit: following[0] if following else OFFSET_MAX
+            # ablation closed-segment-limit: self._gaps_limit
             segment_end=following[0] if following else self._gaps_limit,
             epochs=self._epochs_from_file,
             epochs_below=OFFSET_MAX if self._context.is_clean else self._context.recovery_point or 0,
@@ -308,6 +315,7 @@ class LogRecovery:
         else:
             self._note_batches(scan, scan, segment, epochs)
         self._log.scanned_bytes += scan.position
+        # ablation fillers-torn-with-batch: not _is_zero(file, scan.position, file_size_bytes)
         has_junk = not _is_zero(file, segment.size_bytes, file_size_bytes)
         if has_junk or (following and segment.next_offset != following[0]):
             self._judge(file, scan, file_size_bytes, following, segment.next_offset)
@@ -362,6 +370,7 @@ class LogRecovery:
         Raises:
             CorruptLog: it is damage.
         """
+        # ablation middle-corruption-quarantine: return
         problem = scan.problem or f"offset {next_offset} is missing"
         if self._context.is_clean:
             probe("storage.damage.after_clean_shutdown")
@@ -370,10 +379,12 @@ class LogRecovery:
         if next_offset < (recovery_point or 0):
             probe("storage.damage.below_recovery_point")
             raise self._corrupt(f"{problem}, below the recovery point", next_offset, scan.position)
+        # ablation torn-tail-is-cut: False
         if recovery_point is not None and self._context.may_have_lost_unsynced:
             return
         if any(self._has_batches(base_offset) for base_offset in following):
             raise self._corrupt(f"{problem}, and later segments contain data", next_offset, scan.position)
+        # ablation whole-batch-is-not-torn: False
         if is_whole_batch(file, scan.position, file_size_bytes):
             raise self._corrupt(f"{problem}, in a batch that was written completely", next_offset, scan.position)
         found = find_batch_after(file, position=scan.position, end_position=file_size_bytes, offset_min=next_offset)
@@ -436,6 +447,7 @@ class LogRecovery:
             log.leader_epochs.truncate_from_end(log.log_end_offset)
         log.leader_epochs.truncate_from_start(log.log_start_offset)
         if stored is None and log.leader_epochs:
+            # ablation epochs-are-rebuilt: first log.leader_epochs.clear()
             probe("storage.recovery.epochs_rebuilt")
         log.described_offset = _agree_below(() if stored is None else stored.entries, log.leader_epochs.entries)
 

@@ -368,12 +368,14 @@ class Segment:
         file = self.open_for_read()
         try:
             # Only the batch after the last one can show that its offset was raised.
+            # ablation overlap-before-truncation: self.scan(file, end_position=size_bytes, epochs=epochs)
             scan = self.scan(file, end_position=max(size_bytes, self.size_bytes), epochs=epochs)
             for position, header in scan:
                 if position >= size_bytes:
                     break
                 fresh.note(position, header, index_interval_bytes=config.index_interval_bytes)
                 fresh.note_marker(scan.marker(position, header))
+                # ablation fillers-truncated: True
                 if not is_filler(header):
                     fresh.size_bytes = scan.position
         finally:

@@ -38,6 +38,7 @@ def begin_anew_after_boot(store: KeyValueStore, boot_id: str) -> bool:
     Raises:
         StorageFailure: the store cannot be used.
     """
+    # ablation coordinator-store-of-one-boot: store.get(_BOOT_KEY) is not None
     if boot_id and store.get(_BOOT_KEY) == boot_id.encode():
         return False
     was_used = next(store.scan(b"", _BEHIND_ALL), None) is not None

@@ -212,6 +212,7 @@ class Workers:
         return result
 
 
+@pytest.mark.fails_without("accept-is-stored")
 @pytest.mark.parametrize("redelivery", ["plain", "backoff"])
 @pytest.mark.parametrize("order", ["none", "key"])
 @pytest.mark.parametrize("seed", range(4))

@@ -45,6 +45,7 @@ def test_a_rebalance_commits_nothing_without_automatic_commits():
     play(script, partitions=2)
 
 
+@pytest.mark.fails_without("commit-stops-at-unseen-records")
 @pytest.mark.parametrize(("concurrency", "expected"), [(1, 1), (2, 0)])
 def test_a_commit_in_a_handler_leaves_the_records_that_wait_for_one(concurrency, expected):
     async def script(client):
@@ -81,6 +82,7 @@ def test_a_commit_leaves_the_records_that_a_read_is_collecting(in_transaction):
     play(script)
 
 
+@pytest.mark.fails_without("early-abort-rewinds")
 @pytest.mark.parametrize("attempts", [1, 2], ids=["reads on", "retries"])
 def test_an_abort_before_the_offsets_were_added_skips_and_repeats_nothing(attempts):
     async def script(client):

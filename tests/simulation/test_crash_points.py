@@ -9,11 +9,10 @@ import sys
 
 import pytest
 
-from logcluster.broker.replication.upkeep import ReplicaUpkeep
+from logcluster import Producer
 from logcluster.model import probes
-from logcluster.sim.ablations.editing import Edit, Patch
+from logcluster.sim.ablations.marks import disabled
 from logcluster.sim.crash_points.cases import CRASHES, Case, Shard
-from logcluster.sim.crash_points.checks import Table
 from logcluster.sim.crash_points.scripts import SCRIPTS
 from logcluster.sim.crash_points.sweep import replay
 from logcluster.sim.disk import SimulatedDisk
@@ -97,14 +96,19 @@ def test_a_missing_safeguard_fails_a_case_that_replays_exactly(arguments):
 
 
 def test_forgotten_producers_are_found():
-    with Patch(Edit(ReplicaUpkeep._delete_hidden_segments, "if len(replica.producers):", "if False:"))():
+    with disabled("producers-before-deletion"):
         last = len(operations_of(replay(Case("retention", 1))))
         assert names_of(replay(Case("retention", 1, last, "kill-then-power-loss"))) == {"producer-state-mismatch"}
 
 
-def test_a_key_without_its_acknowledged_value_is_found():
-    with Patch(Edit(Table.write, "send(TABLE, value,", 'send(TABLE, value or b"not deleted",'))():
-        assert names_of(replay(Case("compaction", 1))) == {"script-value-lost"}
+def test_a_key_without_its_acknowledged_value_is_found(monkeypatch):
+    send = Producer.send
+
+    def send_no_tombstone(producer, topic, value, **options):
+        return send(producer, topic, value or b"not deleted", **options)
+
+    monkeypatch.setattr(Producer, "send", send_no_tombstone)
+    assert names_of(replay(Case("compaction", 1))) == {"script-value-lost"}
 
 
 def test_a_case_that_is_never_reached_does_not_pass():

@@ -127,6 +127,7 @@ async def test_a_message_that_has_timed_out_does_not_follow_the_will(cluster):
     assert await values(cluster) == [b"offline"]
 
 
+@pytest.mark.fails_without("mqtt-fenced-batch-recognized")
 @scenario(partitions=1)
 async def test_a_batch_in_doubt_is_stored_once_when_its_epoch_is_fenced_for_another_connection(cluster):
     device, lost = await cluster.connect("device"), await cluster.connect("lost")

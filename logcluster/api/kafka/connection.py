@@ -378,6 +378,7 @@ class KafkaConnection(ClientConnection):
         exchange.is_answered = True
         if exchange.lease is not None:
             exchange.lease.release()
+        # ablation kafka-answer-order: first self._open.sort(key=lambda other: other is not exchange)
         if self._open[0] is not exchange:
             return
         while self._open and self._open[0].is_answered:

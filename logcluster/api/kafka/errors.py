@@ -270,6 +270,7 @@ def produce_error_code(error: LogClusterError, version: int = 0) -> int:
         return errors.InvalidRecord.code  # clients retry CORRUPT_MESSAGE, which helps only after a checksum failure
     if error_code(error) == POLICY_VIOLATION:
         return POLICY_VIOLATION
+    # ablation kafka-overload-is-retried: error_code(error)
     code = _PRODUCE_CODES(error, version)
     # NOT_ENOUGH_REPLICAS promises that nothing was written.
     return errors.RequestTimedOut.code if code == errors.NotEnoughReplicas.code and not error.definite else code

@@ -142,6 +142,7 @@ class ProduceRequests:
         code, message = produce_error_code(error, version), error.message
         if batch.previous is not None and batch.previous.error_code == UnknownProducerId.code:
             # librdkafka would keep a retriable batch, and its commit would wait for it instead of failing.
+            # ablation reuse-fails-later-batches: skip
             code = UnknownProducerId.code
         if batch.attempt is not None:
             batch.attempt.error_code = code

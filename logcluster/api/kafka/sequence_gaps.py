@@ -62,6 +62,7 @@ class SequenceGaps:
             counts[key] = PRODUCER_BATCHES_REMEMBERED - 1
             if len(counts) > PARTITIONS_MAX:
                 del counts[next(iter(counts))]
+        # ablation kafka-gap-is-retried: False
         elif code == OutOfOrderSequenceNumber.code and counts.get(key):
             counts[key] -= 1
             return NotEnoughReplicas.code

@@ -167,6 +167,7 @@ class _Backup:
                 if lost := sorted(copies.deleted & set(self._selected or ())):
                     raise BackupRefused(f"topic {lost[0]!r} was deleted while it was being copied")
                 copied = copies.stored()
+                # ablation backup-takes-new-cut: True
                 if not (copies.deleted or copies.shortened):
                     break
                 self._copies = None

@@ -59,6 +59,7 @@ async def check_letter_routes(
         )
         if is_holding(queue.name):
             problem = f"exchange {queue.options.dead_letter_exchange!r} drops its delayed messages, because it {lack}"
+        # ablation restore-needs-letter-route: False
         if lacking and queue.topic in filled_topics and not present.is_partial:
             raise BackupRefused(f"nothing was restored: {problem}", hint=_remedy(lacking, restored))
         warnings.append(problem)

@@ -144,7 +144,13 @@ class ClusterSource:
         """See `Source.switched_from`. After a forced promotion, that cluster may have the only copy of some records."""
         with suppress(TopicAuthorizationFailed):
             head = await read_head(self._client)
-            if head is not None and head.source_id == cluster_id and head.stage == "promoted" and head.is_planned:
+            if (
+                head is not None
+                and head.source_id == cluster_id
+                and head.stage == "promoted"
+                # ablation standby-ids-of-planned-switch: skip
+                and head.is_planned
+            ):
                 return head.links
         return {}
 

@@ -194,6 +194,7 @@ class Copier:
         if rights is not None:
             await self._metadata.run(rights.read, await self._returned())
         gone: set[str] = set()
+        # ablation standby-seal-waits: False
         while (error := await stream.reach_marks()) is not None:
             # Kafka cannot confirm a deletion.
             if not cut.is_consistent or not (deleted := await self._deleted(stream.failing_topics())):
@@ -349,6 +350,7 @@ class Copier:
         stream.staged.offsets.clear()
         stream.seal = seal
         await apply_seal(journal, seal, {flow.log.key: flow.log for flow in stream.flows.values()})
+        # ablation standby-seal-waits: skip
         await stream.reach_logs()
         for flow in stream.flows.values():
             flow.track.on_applied()

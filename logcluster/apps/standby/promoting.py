@@ -260,6 +260,9 @@ async def _copy_the_rest(
                 await journal.write(warnings=(*journal.head.warnings, *warnings))
                 return was_frozen
             frozen = shapes
+            # ablation standby-source-frozen: skip
+            # ablation standby-last-cut: first await follower.stop_copying()
+            # ablation standby-last-cut: return await source.freeze(topics, own_id, timeout_ms=timeout_ms)
             await source.freeze(topics, own_id, timeout_ms=timeout_ms)
         raise StandbyRefused(
             f"clients of the source keep creating topics or queues, such as {new[0].name!r}",
@@ -385,13 +388,16 @@ class _Promoter:
         async with append_window() as requests:
             partitions = [(name, index) for name, topic in topics.items() for index in range(topic.partition_count)]
             await for_each(partitions, open_log, count_max=OPENS_MAX)
+            # ablation standby-seal-completed: skip
             await apply_seal(self._journal, self._seal, logs)
             await requests.drain()
             self._note_short(logs)
             await for_each(sorted(logs), lambda key: self._end_transactions(logs[key], state), count_max=OPENS_MAX)
         await self._journal.write()
         if sealed:
+            # ablation standby-state-cleared: skip
             await self._clear_state()
+            # ablation standby-state-imported: skip
             await self._import_state(state, sealed)
 
     def _note_short(self, logs: Mapping[LogKey, StandbyLog]) -> None:
@@ -447,6 +453,7 @@ class _Promoter:
         markers = partition.close(log_end_offset=log.end_offset)
         for _ in iterate_headers(markers):
             self._counts["ended_transactions"] = self._counts.get("ended_transactions", 0) + 1
+        # ablation standby-transactions-ended: skip
         await log.append(markers)
 
     async def _clear_state(self) -> None:

@@ -242,6 +242,7 @@ class Stream:
             await self.staged.add(staged_entry(flow.log, taken.staged, taken.start_offset))
             self._staging_count -= 1
         if taken.direct:
+            # ablation standby-start-waits: taken.staged
             waits = taken.staged or (flow.track.has_seal and flow.log.has_records)
             await flow.log.append(taken.direct, start_offset=0 if waits else taken.start_offset)
 

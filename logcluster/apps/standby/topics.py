@@ -138,6 +138,7 @@ class TopicMirror:
             topics, self._existing, journal.head, own_id=client.cluster_id or "", recopy=self._recopy
         )
         unfinished, seal = journal.head.dropped, journal.head.seal
+        # ablation standby-topic-deletion-waits: {}
         self._doomed = {
             name: topic_id
             for name, topic_id in dropped.items()

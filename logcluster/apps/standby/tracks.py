@@ -169,6 +169,7 @@ class Track:
                     f"the batch at offset {header.base_offset} of {self.partition} has an invalid checksum"
                 )
         self.source_end_offset = max(self.source_end_offset, fetched.end_offset)
+        # ablation standby-gap-needs-cut: False
         if fetched.start_offset > max(self.end_offset, self.cut_start_offset):
             self.is_blocked = self.is_overtaken = True
             return Taken()
@@ -218,6 +219,7 @@ class Track:
                 raise self._diverged(
                     "was compacted after delete.retention.ms, so the standby may have missed deletions"
                 )
+            # ablation standby-markers-wait: self._is_staging
             must_wait = self._is_staging or (header.is_control and base_offset >= self.safe_offset)
             if (must_wait or self.stops_at_mark) and base_offset >= self.mark:
                 if self.end_offset < self.mark:

@@ -23,6 +23,7 @@ async def first_links(client: Client, source: Source, source_id: str, options: F
     If the source does not have it, it may never have been copied completely, so it is kept.
     """
     own = {name: one.topic_id for name, one in (await survey(client)).items() if one.standby_source == source_id}
+    # ablation standby-way-back-ids: {}
     copied = await source.switched_from(client.cluster_id or "") if own else {}
     links = {
         name: Link(link.standby_id, link.source_id, link.divergence)
@@ -33,6 +34,7 @@ async def first_links(client: Client, source: Source, source_id: str, options: F
     async def look(name: str) -> None:
         starts = await client.admin.list_offsets(name, "earliest")
         ends = await client.admin.list_offsets(name, "latest", isolation="read_uncommitted")
+        # ablation standby-empty-log-diverges: False
         if any(0 < end == start for start, end in zip(starts, ends, strict=False)):
             links[name] = Link("", own[name], _UNPROVED)
 

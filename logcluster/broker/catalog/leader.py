@@ -140,6 +140,7 @@ class CatalogLeader:
             case _:
                 await self._writer.submit(_simple_decision(request, owner))
         position = self.feed.position
+        # ablation bind-barrier: skip
         await self.feed.settle(position.sequence)
         return pb.ChangeCatalogResponse(
             position=position_to_proto(position),

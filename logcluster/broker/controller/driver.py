@@ -460,6 +460,7 @@ class ControllerDriver:
             )
             failpoint("controller.commit.after_propose")
             active.last_proposed = index
+            # ablation commit-before-answer: first future.set_result(result.response)
             return future
         last = active.pending.get(active.last_proposed)
         if last is not None:

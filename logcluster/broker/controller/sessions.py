@@ -103,6 +103,7 @@ class CommittedTail:
         found: list[TailEntry] = []
         size_bytes = 0
         for entry in islice(self._entries, len(self._entries) - behind, None):
+            # ablation deletion-by-tombstone, removal-after-registration: found
             if found and (
                 len(found) >= MESSAGE_ENTRIES_MAX or size_bytes + len(entry.payload) > MESSAGE_SIZE_BYTES_MAX
             ):

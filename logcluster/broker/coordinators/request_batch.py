@@ -102,6 +102,7 @@ class RequestBatch:
             result.on_appended()
             self._host.on_changed(request, held)
         if request.is_linearizable:
+            # ablation fetch-is-not-stale: self._respond_later(request, result, held.last_offset)
             self._queries.append(_Query(request, partial(self._settle, request, result)))
         else:
             self._respond_later(request, result, held.last_offset)
@@ -189,6 +190,7 @@ class RequestBatch:
         leadership = self._host.leadership
         if leadership.is_over:  # since this turn began: the disk has failed
             notify(Disconnected("the leader changed before the record was committed"))
+        # ablation answer-after-commit: True
         elif not leadership.when_committed(next_offset, request.deadline_ms, notify):
             notify(None)
 

@@ -117,6 +117,7 @@ class ShardLeader:
         Raises:
             StorageFailure: the store cannot be read.
         """
+        # ablation load-to-the-epoch-start: False
         if self._replica.high_watermark < self._load_target or self._standby.is_behind:
             return
         failpoint("coordinator.load.before")

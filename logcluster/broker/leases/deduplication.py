@@ -112,6 +112,7 @@ class RecentIds:
                 if since_ms <= timestamp_ms <= until_ms and (digest := _digest(record)) is not None:
                     self.ids.add(digest, record.offset, min(timestamp_ms, wall_ms), user)
 
+            # ablation sqs-message-ids-rebuilt: end_offset
             offset = await find_recent(replica, since_ms, disk, end_offset=end_offset)
             while (offset := max(offset, replica.start_offset)) < end_offset and not self._leadership.is_over:
                 data, offset = await _read(replica, offset, end_offset, disk)
@@ -181,6 +182,7 @@ class Deduplication:
             response.timestamps_ms.append(timestamp_ms)
         committed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         if leadership.when_committed(max(response.offsets) + 1, deadline_ms, partial(resolve, committed)):
+            # ablation sqs-duplicate-awaits-original: new and await committed
             await committed
         return response
 

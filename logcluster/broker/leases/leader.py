@@ -91,6 +91,7 @@ class LeaseLeader:
             reservation.resize(size_bytes)
             if len(sent) < len(leases):
                 _give_back(core, request, sorted(set(leases).difference(sent)))
+            # ablation sqs-lease-before-answer: skip
             await _keep(queue, timeout_ms)
         except BaseException:
             if not request.attempt:
@@ -135,6 +136,8 @@ class LeaseLeader:
             outcomes = ["invalid" if delivery is None else next(deleted) for delivery in deliveries]
         core.require_write()  # a leader that has been replaced must not refuse the receipts of its successor
         queue.look_again()
+        # ablation sqs-change-before-answer: request.lease_ms or await _keep(queue, timeout_ms)
+        # ablation sqs-delete-before-answer: request.lease_ms and await _keep(queue, timeout_ms)
         await _keep(queue, timeout_ms)
         return pb.SettleLeasesResponse(outcomes=outcomes)
 
@@ -175,6 +178,7 @@ class LeaseLeader:
         await queue.changed.until(is_free, TRANSACTION_WAIT_MS)
         await self._queues.transactions.join(queue, transaction, timeout_ms=timeout_ms)
         await queue.require_core(timeout_ms=timeout_ms)
+        # ablation lease-one-transaction: False
         if not is_free():
             raise ConcurrentTransactions("a record was accepted in another transaction, which has not ended")
         core.expire(self._clock.monotonic_ms(), self._clock.now_ms())
@@ -225,6 +229,7 @@ class LeaseLeader:
         """Finish all records that no worker's session holds. Cancellation: it may be done."""
         queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
         remaining_ms = await waiting.prepare_purge(queue, self._queues.environment, timeout_ms=timeout_ms)
+        # ablation sqs-purge-includes-leases: with includes_leased=False
         await waiting.purge(queue, self._queues.environment, timeout_ms=remaining_ms, includes_leased=True)
         return pb.PurgeUnfinishedResponse()
 

@@ -144,8 +144,10 @@ class SessionAttachment(Attachment):
 
     async def use_producer(self, producer: Identity) -> None:
         """Wait until the shard has stored a later producer epoch. Raises as `call`."""
+        # ablation mqtt-epoch-granted: False
         if self.has_ended:
             raise MqttError(Reason.SERVER_UNAVAILABLE, "the connection has ended")
+        # ablation mqtt-epoch-granted: skip
         await self.call(wire.UseProducer(self.handle, self.next_number(), producer))
         self.producer = producer
 

@@ -140,13 +140,19 @@ class Dispatching:
                 users.setdefault((start.subscriptions[index].topic_filter, topic), start.user)
         seen = self._seen = RecentChanges(topic_filter for topic_filter, _ in users)
         topics = self._access.topics.topics
+        # ablation mqtt-subscribe-at-log-end: {} if following.is_on else await self._access.reads.ends(topics)
         ends = await self._access.reads.ends(topics)
         seen.ends = ends
         if not following.is_on:
             following.cursors.start_at(topics, ends)
             following.start()
         found = await self._retained.find_some(users, ends)
-        if not await following.reach(_behind(found, ends), REQUEST_TIMEOUT_MS, extensions=CATCH_UP_EXTENSIONS):
+        if not await following.reach(
+            # ablation mqtt-subscribe-at-log-end: {}
+            _behind(found, ends),
+            REQUEST_TIMEOUT_MS,
+            extensions=CATCH_UP_EXTENSIONS,
+        ):
             raise RequestTimedOut("the delivery of messages is behind the log")
         async with self._between_blocks:
             following.save()

@@ -74,6 +74,7 @@ class Evictions:
         """Begin to end a session's connection. With `error`, its listener is first asked to do that."""
         if session not in self.pending:
             self.pending[session] = Eviction()
+            # ablation mqtt-takeover-fences: False
             is_asked = error is not None and self._sessions.end_connection(session, error)
             self._scope.spawn(self._evict(session, self.pending[session], is_asked=is_asked), name="evict")
         return self.pending[session]
@@ -89,6 +90,7 @@ class Evictions:
     async def _evict(self, session: Session, eviction: Eviction, *, is_asked: bool) -> None:
         if is_asked:
             await self._environment.clock.sleep_ms(HANDOVER_MS)
+        # ablation mqtt-takeover-fences, mqtt-epoch-fenced: False
         if self.pending.get(session) is eviction and session.producer is not None:
             await self._fenced(session.producer).wait()
         turns = self._environment.turns

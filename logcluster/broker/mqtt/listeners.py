@@ -158,6 +158,7 @@ class Listeners:
 
     def _session_of(self, link: ListenerLink, handle: int) -> Session | None:
         session, reader = link.attached.get(handle, (None, None))
+        # ablation mqtt-takeover-fences: session if session is not None and self._sessions.is_live(session) else None
         return session if session is not None and session.reader is reader else None
 
     def _settle(self, link: ListenerLink, operation: wire.Settle) -> None:

@@ -191,6 +191,7 @@ class RetainedShard:
             return pb.FindRetainedResponse(users=self._usage.keys(), user_bytes=self._usage.values())
         if not await self.following.reach(offsets_of(request.ends), CATCH_UP_MS):
             raise CoordinatorLoadInProgress("the retained messages are behind the log")
+        # ablation mqtt-retained-before-store: self._sorted or []
         recent = self._sorted = self._sorted or sorted(self._recent.values())
         queries = [(query.topic_filter, query.start) for query in request.queries]
         return await self.writer.read(lambda scan: _respond(partial(_merged, scan, recent), queries))

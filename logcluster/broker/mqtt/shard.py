@@ -260,6 +260,7 @@ class SessionShard:
 
     async def _watch_owners(self) -> None:
         while True:
+            # ablation mqtt-will-of-dead-broker: skip
             await self._end_lost_connections()
             await self._clock.sleep_ms(TICK_MS)
 
@@ -280,6 +281,7 @@ class SessionShard:
             else:
                 if owner.broker_id not in refuses:
                     refuses[owner.broker_id] = broker.is_fenced and await self._refuses_connections(broker)
+                # ablation mqtt-session-grace: broker.is_fenced
                 is_over = refuses[owner.broker_id]
             if is_over and session in absences and session.record.owner == owner:
                 probe("mqtt.session.owner_lost")

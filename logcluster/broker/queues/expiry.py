@@ -97,6 +97,7 @@ class MessageExpiry:
                     if timestamp_ms < end_ms:
                         life_ms = max(life_ms, former_ms)
                 time_ms = min(time_ms, timestamp_ms + life_ms)
+            # ablation restore-restarts-ttl: False
             if 0 <= timestamp_ms < start_ms:
                 time_ms += start_ms - timestamp_ms
             if time_ms < EXPIRY_MS_MAX:

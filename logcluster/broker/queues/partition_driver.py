@@ -683,6 +683,7 @@ class QueuePartitionDriver:
             self.reader.read_on()
         self._events.follow(core)
         self._on_available(self)
+        # ablation sqs-polls-woken: skip
         self.changed.notify()
         clock = self._environment.clock
         now_ms = clock.monotonic_ms()

@@ -164,9 +164,11 @@ class RoutingTask:
         routes, now_ms = self._ended.routes, self._environment.clock.monotonic_ms()
         idle = {name: one for name in routes.backlogs if (one := self._attempts.get(name, _Attempts())).sent_ms is None}
         times_ms = [attempts.retry_ms for attempts in idle.values()]
+        # ablation lane-per-target: routes.may_address and (not routes.backlogs)
         if routes.may_address:
             sent = [one.sent_ms for one in self._attempts.values() if one.is_awaited and one.sent_ms is not None]
             times_ms.append(max(sent) + PATIENCE_MS if sent else 0)
+        # ablation lane-per-target: not routes.backlogs and times_ms[-1] <= now_ms
         is_new_due = routes.may_address and times_ms[-1] <= now_ms
         if not times_ms or min(times_ms) > now_ms:
             await self._woken.wait(min(times_ms) - now_ms if times_ms else None)
@@ -231,6 +233,7 @@ class RoutingTask:
             self._attempts.pop(target, None)
             self._on_change()
             return
+        # ablation route-before-finish: first self._ended.settle_copies(target, offsets); self._on_change()
         attempts = self._attempts.setdefault(target, _Attempts())
         attempts.sent_ms, attempts.is_awaited = self._environment.clock.monotonic_ms(), is_awaited
         self._environment.scope.spawn(self._settle(target, attempts, offsets, receipts), name="route-receipts")

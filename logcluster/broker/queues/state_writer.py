@@ -117,6 +117,7 @@ class StateWriter:
             notify: told None, or that nobody knows.
             outlasts_end: after `end`, still wait for the result of the write that is in flight.
         """
+        # ablation queue-answer-when-kept: True
         if self._core.written_change >= change:
             notify(None)
         else:

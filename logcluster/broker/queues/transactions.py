@@ -81,6 +81,7 @@ class QueueTransactions:
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         # A leader that was deposed cannot load the state any more. So it never asks after its successor has.
         core = await queue.require_core(timeout_ms=timeout_ms)
+        # ablation queue-enrolment: False
         if transaction not in core.transactions:
             await self._enrol(queue, transaction, timeout_ms=max(1, deadline_ms - self._clock.monotonic_ms()))
 

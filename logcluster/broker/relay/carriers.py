@@ -138,6 +138,7 @@ def _produce_request(parcels: Sequence[Parcel]) -> data_pb2.ProduceRequest:
     # The leader responds before the call times out, so that one stuck partition does not fail the others.
     request = data_pb2.ProduceRequest(acks=data_pb2.ACKS_ALL, timeout_ms=ATTEMPT_TIMEOUT_MS - 500, slows_down=True)
     for _, (topic, topic_id, partition), data, epoch in parcels:
+        # ablation relay-names-leader-epoch: with leader_epoch=None
         request.partitions.add(topic=topic, topic_id=topic_id, partition=partition, batch=data, leader_epoch=epoch)
     return request
 

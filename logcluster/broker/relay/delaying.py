@@ -113,6 +113,7 @@ class DelayedPublisher:
         batch.size_bytes += size_bytes
         self.pending_bytes += size_bytes
         self._pool.add(user, size_bytes)
+        # ablation delay-before-confirm: resolved(None)
         return batch.confirmation
 
     def _scheduled(self, queue: NamedQueue, message: Message) -> pb.ScheduledRecord:

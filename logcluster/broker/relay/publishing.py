@@ -379,6 +379,8 @@ class Publisher:
         return size_bytes
 
     def _send(self, request: _Request) -> None:
+        # ablation confirm-after-commit: first self._on_results(request.attempts, [None] * len(request.attempts))
+        # ablation confirm-after-commit: self._carrier.send(request.broker, request.parcels, lambda _: None)
         self._carrier.send(request.broker, request.parcels, partial(self._on_results, request.attempts))
 
     def _on_results(

@@ -194,6 +194,7 @@ class Compactor:
         """Whether every replica has all that is committed, as far as known: so each has the old tombstones."""
         key = partition.topic_id_partition
         registration = self._hosted.image.partition(key.topic_id, key.partition)
+        # ablation tombstones-wait-for-replicas: registration is not None
         return registration is not None and set(registration.replicas) <= set(registration.in_sync_replicas)
 
     async def _take_turns(self, compaction: CompactionPass) -> None:

@@ -335,6 +335,7 @@ class ReplicaFeed:
             position=fetch_offset,
             log_end_offset=log.log_end_offset,
         )
+        # ablation truncation-by-epoch, truncation-before-data: False
         if diverging is not None:
             probe("replication.feed.diverging_epoch_found")
             point = pb.DivergingEpoch(leader_epoch=diverging.leader_epoch, end_offset=diverging.end_offset)

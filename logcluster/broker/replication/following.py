@@ -64,6 +64,7 @@ class Following(Role[int]):
 
     def begin(self) -> None:
         """Ask the leader for what comes next."""
+        # ablation truncation-by-epoch: first self.truncate_to(self.replica.high_watermark)
         self._stream.follow(self)
 
     def end(self, successor: Role[int | None], error: LogClusterError | None = None) -> None:
@@ -121,6 +122,7 @@ class Following(Role[int]):
         log = replica.log
         headers = check_replicated(data, log, self.leader_epoch)
         wall_ms, now_ms = times or (stamp_ms(replica.clock), replica.clock.monotonic_ms())
+        # ablation reserve-for-others: False
         if (
             replica.space is not None
             and replica.space.take(len(data)) is _NO_ROOM

@@ -52,6 +52,7 @@ class DeletionHolds:
     def limit(self, partition: TopicIdPartition, offset: int, now_ms: int) -> int:
         """Lower the offset below which records are to be deleted, so that every held record stays."""
         for offsets, expires_ms in self._holds.values():
+            # ablation backup-holds-records: False
             if expires_ms > now_ms:
                 offset = 0 if offsets is None else min(offset, offsets.get(partition, offset))
         return offset

@@ -284,6 +284,7 @@ class HostedPartitions:
                 yield DELETION_COST
         for stray in self._log_manager.strays(lambda key: key.topic_id in self.image.topics):
             probe("storage.stray.kept")
+            # ablation deletion-by-tombstone: first self.delete(stray.topic_id_partition)
             log.warning("stray_log_kept", partition=str(stray.topic_partition), path=str(stray.directory))
 
     def delete(self, key: TopicIdPartition) -> bool:

@@ -105,6 +105,7 @@ class JournalRounds:
 
     def _sync(self, written: Round[Partition]) -> OSError | None:
         try:
+            # ablation failed-fsync-stops: retry
             written.sync()
         except OSError as error:
             return error

@@ -156,6 +156,7 @@ class Leadership(Role[int]):
             subscription.end(refusal)
         if len(self.waiters):
             probe("produce.leader_changed_before_commit")
+            # ablation indefinite-after-append: self.waiters.fail_all(error or refusal)
             self.waiters.fail_all(
                 error
                 or Disconnected(
@@ -292,6 +293,7 @@ class Leadership(Role[int]):
             for _, header in batches:
                 size_bytes += header.size_bytes
             self._take_room(size_bytes)
+            # ablation min-insync-replicas: False
             if acks_all and (state.has_full_member or state.is_under_min):
                 state.check_can_commit()
             if self.guard is not None:
@@ -397,6 +399,7 @@ class Leadership(Role[int]):
         if self.tier is not None:
             self.tier.check_room()
         space = self.replica.space
+        # ablation reserve-for-others: False
         if space is not None and space.take(size_bytes) >= _FULL:
             self._refuse_full()
 
@@ -459,6 +462,7 @@ class Leadership(Role[int]):
             Disconnected, RequestTimedOut: the deletion may or may not last.
         """
         replica = self.replica
+        # ablation tiering-deletion-committed: 0
         offset = replica.hidden_offset
         signal = self._start_committed = self._start_committed or Signal()
         await signal.until(lambda: self.is_over or replica.remote.start_offset >= offset, timeout_ms)
@@ -504,8 +508,10 @@ class Leadership(Role[int]):
 
     def _refuse_under_min(self) -> None:
         """Nothing more is committed while too few replicas are in sync: nobody waits in vain."""
+        # ablation min-insync-replicas: False
         if self.state.is_under_min and len(self.waiters):
             probe("produce.not_enough_replicas_after_append")
+            # ablation indefinite-after-append: self.waiters.fail_all(NotLeaderOrFollower())
             self.waiters.fail_all(NotEnoughReplicasAfterAppend(in_sync_replicas=self.state.in_sync_replicas))
 
     def recheck(self, now_ms: int) -> None:

@@ -96,6 +96,7 @@ class Partition:
             raise NotLeaderOrFollower(
                 topic=self.topic, partition=self.index, leader_id=role.leader_id, leader_epoch=role.leader_epoch
             )
+        # ablation leader-epoch-check: False
         if leader_epoch is not None and leader_epoch != role.leader_epoch:
             probe("broker.request.other_leader_epoch")
             error = FencedLeaderEpoch if leader_epoch < role.leader_epoch else UnknownLeaderEpoch

@@ -23,6 +23,7 @@ def load_producers(log: PartitionLog, producers: ProducerStates, *, now_ms: int)
     # Batches below the log start may still be in the object store, so their producers count too.
     offset = log.files.segments.segments[0].base_offset if log.size_bytes else log.log_start_offset
     known_offset = 0  # the snapshot speaks for everything below
+    # ablation producer-state-at-recovery: return
     snapshot = log.latest_producer_snapshot()
     if snapshot is not None:
         try:

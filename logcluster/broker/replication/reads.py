@@ -107,6 +107,7 @@ async def read_local(
         if read is None:
             read = await disk.run(lambda: log.read(offset, size_bytes_max=size_bytes_max, end_offset=end_offset))
     except OffsetOutOfRange:
+        # ablation tiering-read-overtaken: True
         if remote_source(replica, offset) is None:
             raise
         return None
@@ -114,6 +115,7 @@ async def read_local(
     if finds_aborted and _may_have_aborted(log, read):
         find = partial(log.transactions.find, offset, read.next_offset)
         aborted = find() if log.transactions.is_in_memory(offset) else await disk.run(find)
+    # ablation tiering-read-overtaken: False
     if offset < log.log_start_offset and remote_source(replica, offset) is not None:
         probe("tiering.read.overtaken_by_local_deletion")
         return None  # the thread may have skipped a deleted segment, or its aborted transactions
@@ -139,6 +141,7 @@ async def find_by_timestamp(
         ),
         end_offset,
     )
+    # ablation tiering-time-in-store: local
     return remote or local
 
 

@@ -109,6 +109,7 @@ class ReplicaRemovals:
 
     def must_wait(self, topic: str, key: TopicIdPartition) -> bool:
         """Whether the partition cannot have a new log before `on_released` is called for it."""
+        # ablation checkpoint-before-move-back: return False
         if key not in self._reserved:
             if self.has_log(key) or not self._log_manager.is_checkpointed(topic, key):
                 return False

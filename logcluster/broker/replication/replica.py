@@ -117,6 +117,7 @@ class Replica:
     def start_offset(self) -> int:
         """The first readable offset. `log.log_start_offset` is only the first one on the local disk."""
         hidden_offset, local_offset = self.hidden_offset, self.log.log_start_offset
+        # ablation tiering-readable-start: hidden_offset if hidden_offset > local_offset else local_offset
         return hidden_offset if hidden_offset > local_offset or hidden_offset < self.remote.end_offset else local_offset
 
     @property
@@ -147,6 +148,7 @@ class Replica:
     def set_config(self, config: TopicConfig) -> None:
         """Take over the topic's settings; a changed flush mode counts from the next report on."""
         self.config = config
+        # ablation fsync-before-ack: False
         self.is_synced_before_report = config.flush_mode == "sync"
         self.stamps_append_time = config.message_timestamp_type == "LogAppendTime"
         if self.is_dirty:
@@ -159,6 +161,7 @@ class Replica:
 
     def check_writable(self) -> None:
         """Raise `TopicReadOnly` while the topic belongs to a standby, and only its follower may change it."""
+        # ablation standby-read-only: False
         if self.config.standby_source:
             raise read_only_error(self.topic, self.config.standby_source)
 
@@ -207,6 +210,7 @@ class Replica:
         """Remember who wrote these batches, which their leader has judged. Returns the number of records."""
         position = record_count = 0
         for header in headers:
+            # ablation producer-state-on-followers: False
             if header.producer_id >= 0:
                 self.producers.record(
                     header.producer_id,
@@ -217,6 +221,7 @@ class Replica:
                     header.max_timestamp_ms,
                     now_ms,
                 )
+                # ablation transactions-on-followers: False
                 if header.attributes & TRANSACTIONAL_FLAG:
                     marker = None
                     if header.attributes & CONTROL_FLAG:
@@ -267,6 +272,7 @@ class Replica:
         self.high_watermark = min(max(self.high_watermark, self.log.log_start_offset), log_end_offset)
         self.log.high_watermark = self.high_watermark
         self.hidden_offset = max(min(self.hidden_offset, log_end_offset), self.remote.start_offset)
+        # ablation producer-state-after-truncation: self.log.log_start_offset == log_end_offset
         if self.producers.must_rebuild_after_truncation(log_end_offset) or self.log.log_start_offset == log_end_offset:
             probe("producer.state.rebuilt_after_truncation")
             failpoint("replication.follower.before_producers_rebuilt")

@@ -31,6 +31,7 @@ def check_replicated(data: bytes, log: PartitionLog, leader_epoch: int) -> list[
                 base_offset=base_offset,
                 expected=expected,
             )
+        # ablation replica-checksum: False
         if not check_crc(data, position, header):
             probe("replication.follower.damaged_batch_refused")
             raise CorruptMessage("a replicated batch has an invalid checksum", base_offset=header.base_offset)

@@ -106,11 +106,13 @@ class RoleChanges:
         self._impaired[:] = [broker_id for broker_id, broker in image.brokers.items() if broker.impairment]
         self._active_broker_epochs.clear()
         for broker in image.brokers.values():
+            # ablation shutting-down-stays-out: not broker.is_fenced
             if broker.is_active:
                 self._active_broker_epochs[broker.broker_id] = broker.broker_epoch
         if not self._is_live and not self._has_stopped:
             own_epoch = self._broker_epoch()
             own = image.brokers.get(self._broker_id)
+            # ablation deletion-by-tombstone, removal-after-registration: own_epoch is None
             if own_epoch is None or own is None or own.broker_epoch != own_epoch:
                 self.taken = image
                 return
@@ -151,6 +153,7 @@ class RoleChanges:
 
     def _note_due(self, registration: PartitionRegistration) -> None:
         key = TopicIdPartition(registration.topic_id, registration.partition)
+        # ablation missed-removal: self._broker_id in registration.replicas or key in self._hosted.by_id
         if self._broker_id in registration.replicas or self._removals.has_log(key):
             self._due.add(registration)
         else:
@@ -188,6 +191,7 @@ class RoleChanges:
     def _work(self) -> None:
         """Do what is due, as much as fits into this turn."""
         turns = self._turns
+        # ablation roles-in-turns: self._due
         while self._due and not turns.is_full:
             registration = self._due.next()
             turns.spend(self._cost_of(registration))
@@ -302,6 +306,7 @@ class RoleChanges:
         before = partition.leadership
         is_new = before is None or before.leader_epoch != registration.leader_epoch
         in_sync_before = () if before is None else before.state.in_sync_replicas
+        # ablation new-epoch-after-restart: False
         if is_new and partition.log.leader_epochs.latest == registration.leader_epoch:
             probe("replication.leader.refused_to_lead_twice")
             # An earlier life of this broker, or another broker, has written in this epoch: (offset, epoch) would become

@@ -215,8 +215,10 @@ class ReplicaStream:
             timer.cancel()
         subscription = self._followed.get(following)
         if subscription is not None:
+            # ablation deposed-leader-stream, leader-epoch-check: skip
             self._by_handle.pop(subscription.handle, None)
             self._to_report.pop(subscription, None)
+            # ablation deposed-leader-stream: skip
             self._to_unsubscribe.append(subscription.handle)
             self._followed[following] = None
 
@@ -518,6 +520,7 @@ class ReplicaStream:
         """The leader ended the subscription: cut as told, then ask again."""
         following = subscription.following
         self._drop_subscription(following)
+        # ablation deposed-leader-stream: self._by_handle.pop(data.handle, None)
         self._to_unsubscribe.pop()  # the leader has forgotten the handle already
         follower, own = following.state, following.replica.log
         decision: FollowerDecision = AskAgain()

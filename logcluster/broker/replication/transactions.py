@@ -188,6 +188,7 @@ class LedTransactions:
                 is_repeated = end.number <= entry.marker_number
             else:
                 is_repeated = marker_epoch <= entry.producer_epoch
+            # ablation marker-fence: False
             if is_repeated:
                 # This epoch was opened here by this very marker, or by a later transaction, which had to wait for it.
                 probe("transactions.marker_repeated")

@@ -59,6 +59,7 @@ def cuts_compacted_records(
     compacted_to = max(
         replica.log.compaction.clean_offset, replica.high_watermark if replica.config.is_compacted else 0
     )
+    # ablation compacted-log-is-refetched: False
     return max(decision.offset, response.diverging_epoch.end_offset) < compacted_to
 
 

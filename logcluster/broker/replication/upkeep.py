@@ -231,6 +231,7 @@ class ReplicaUpkeep:
         end_offset = log.close_hidden_segments(replica.last_stable_offset)
         if end_offset is None:
             return
+        # ablation producers-before-deletion: False
         if len(replica.producers):
             replica.ensure_producer_snapshot(end_offset)
             await self._disk.run(partial(log.sync_producer_snapshot, end_offset))
@@ -333,6 +334,7 @@ class ReplicaUpkeep:
         """
         log, leadership = partition.log, partition.leadership
         failpoint("replication.upkeep.before_retention")
+        # ablation retention-by-leader: not partition.replica.is_tiered
         if leadership is not None and not partition.replica.is_tiered:
             start_offset = log.log_start_offset
             with suppress(LogClusterError):  # the directory has stopped, and says so itself
@@ -344,6 +346,7 @@ class ReplicaUpkeep:
                     release=partial(self.released_offset, partition),
                     only_hide=len(partition.producers) > 0,
                 )
+            # ablation retention-by-leader: leadership
             if log.log_start_offset > start_offset:
                 leadership.announce_log_start()
         if log.size_bytes and log.files.segments.segments[0].next_offset <= log.log_start_offset:
@@ -358,6 +361,7 @@ class ReplicaUpkeep:
 
     def unheld_offset(self, log: PartitionLog, offset: int) -> int:
         """Every automatic deletion of a log's oldest records asks here how far it may go (P11)."""
+        # ablation deletion-needs-controller: False
         if not self.may_delete():
             return 0
         if self._must_make_room(log, offset):

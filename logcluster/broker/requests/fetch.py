@@ -412,6 +412,7 @@ class FetchHandler:
         Raises:
             OffsetNotAvailable: this log does not have the position. The leader's log may have it.
         """
+        # ablation follower-reads-below-high-watermark: first fetched.high_watermark = partition.log.log_end_offset
         log, last_epoch = partition.log, item.last_fetched_epoch
         if remote_source(partition.replica, item.fetch_offset) is not None:
             following.report_range()
@@ -441,6 +442,7 @@ class FetchHandler:
         role = partition.role
         replica, offset, is_committed_only = partition.replica, item.fetch_offset, item.is_committed_only
         size_bytes_max = min(item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT, budget.room)
+        # ablation reads-below-high-watermark: replica.log.log_end_offset
         end_offset = fetched.last_stable_offset if is_committed_only else fetched.high_watermark
         if (
             offset < end_offset
@@ -513,6 +515,7 @@ def _described(partition: Partition, item: FetchPartition) -> FetchedPartition:
         item.partition,
         item.fetch_offset,
         partition.high_watermark,
+        # ablation last-stable-offset: partition.high_watermark
         partition.replica.last_stable_offset,
         partition.replica.start_offset,
         topic_id=partition.topic_id,
@@ -552,6 +555,7 @@ def _find_divergence(
     Raises:
         UnknownLeaderEpoch: the reader has fetched from a later leader.
     """
+    # ablation deposed-leader-judges-nobody: False
     if last_fetched_epoch > leadership.leader_epoch:
         # This leader has been replaced, so the end of its log says nothing about the reader's records.
         probe("fetch.reader_of_later_epoch")

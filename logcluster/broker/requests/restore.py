@@ -136,6 +136,7 @@ def _check_claim(replica: Replica, claim: Claim) -> None:
     config = replica.config
     if bool(claim.restore_id) == bool(claim.standby_source):
         raise InvalidRequest("exactly one of restore_id and standby_source must be set")
+    # ablation standby-append-fenced: False
     if claim.standby_source and claim.standby_source != config.standby_source:
         raise OffsetNotAvailable(
             f"the standby.source of topic {replica.topic!r} is {config.standby_source!r}, not {claim.standby_source!r}",

@@ -147,6 +147,7 @@ class TransactionJoiner:
                 # After any other error, a Kafka client would retry here.
                 raise NotLeaderOrFollower("the leader has changed, or is cut off from the other brokers") from None
             if error.definite:
+                # ablation enrolment-check: return enrolment.grant(0)
                 raise
             probe("transactions.coordinator_silent")
             raise CoordinatorNotAvailable(

@@ -103,6 +103,7 @@ async def end_step(turns: LoopBudget, cost: int) -> None:
     """Let others have their turn after a step of that cost."""
     probe("fetch.unpacked_in_steps")
     turns.spend(cost)
+    # ablation unpack-in-steps: skip
     await turns.next()
 
 

@@ -59,6 +59,7 @@ class Repairs:
     def report(self, scrub: LogScrub) -> None:
         """Take the result of a scrub that has stopped."""
         stored, damage = scrub.log, scrub.damage
+        # ablation scrub: True
         if damage is None or stored in self.damaged:
             return
         self.damaged[stored] = scrub
@@ -112,6 +113,7 @@ class Repairs:
             intact = {} if self._local_obstacle(stored) else await self._ask_peers(stored.topic_id_partition)
             if not self._is_hosted(stored):
                 break
+            # ablation scrub-verifies-peers: self._local_obstacle(stored)
             obstacle = self._local_obstacle(stored) or self._peer_obstacle(stored, intact)
             if obstacle is None and scrub.is_in_place:
                 self.repaired_count += 1

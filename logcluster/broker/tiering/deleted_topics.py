@@ -127,6 +127,7 @@ class DeletedTopics:
         return is_emptied
 
     async def _delete(self, names: list[str]) -> None:
+        # ablation tiering-deleted-topics: skip
         await self._store.delete(names)
         self._status.deleted_object_count += len(names)
 

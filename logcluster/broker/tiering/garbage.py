@@ -34,12 +34,15 @@ async def sweep(folder: LeaderFolder, remote: RemoteLog, *, leader_epoch: int) -
     has_undecided = False
     for name in sorted(names - listed):
         facts = parse_name(name)
+        # ablation tiering-other-history-kept: facts is None
         if facts is None or is_kept(name, reserved):
             continue
+        # ablation tiering-sweep-spares-uploads: False
         if can_be_listed_later(facts, revision=remote.revision, leader_epoch=leader_epoch):
             has_undecided |= facts.revision == remote.revision + 1
             continue
         probe("tiering.garbage.swept")
+        # ablation tiering-sweep: skip
         garbage.append(folder.path(name))
     for first in range(0, len(garbage), DELETED_AT_ONCE_MAX):
         await folder.store.delete(garbage[first : first + DELETED_AT_ONCE_MAX])

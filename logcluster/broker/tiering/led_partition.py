@@ -139,7 +139,9 @@ class LedPartition:
     def _locally_expired_offset(self) -> int:
         replica, config = self._replica, self._replica.config
         # While the store fails, the local copies are the only readable ones. After a restore, they may be the last.
+        # ablation tiering-manifest-before-trim: self._relies_on_store
         is_in_store = self._relies_on_store and self._writer.has_read_manifest
+        # ablation tiering-shared-store: not is_in_store or self._is_failing
         if not is_in_store or self._is_failing or self.unshared_replicas():
             return 0
         return local_log.expired_offset(

@@ -34,18 +34,21 @@ def next_upload(replica: Replica, offset: int, *, now_ms: int, may_take_active: 
         may_take_active: also take the active segment, if `local.retention.ms` has expired it.
     """
     segments = replica.log.files.segments.segments
+    # ablation tiering-stable-offset: offset >= replica.high_watermark or not segments
     if offset >= replica.last_stable_offset or not segments:
         return None
     rest = segments[segment_for(segments, offset) :]
     if rest[0].next_offset <= offset:  # a gap follows the segment
         rest = rest[1:]
     segment = rest[0]
+    # ablation tiering-stable-offset: segment.next_offset > replica.high_watermark or not segment.size_bytes
     if segment.next_offset > replica.last_stable_offset or not segment.size_bytes:
         return None
     age_timestamp_ms, retention_ms = retained_since_ms(rest, now_ms), replica.config.local_retention_ms
     is_expired = retention_ms is not None and age_timestamp_ms < now_ms - retention_ms
     if len(rest) == 1 and not (may_take_active and is_expired):
         return None
+    # ablation tiering-upload-continues: first offset = max(segment.base_offset, replica.log.log_start_offset)
     return Upload(range(offset, segment.next_offset), age_timestamp_ms)
 
 

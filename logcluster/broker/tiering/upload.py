@@ -108,6 +108,7 @@ class Revision:
 def _next_block(log: PartitionLog, builder: SegmentBuilder, end_offset: int) -> bytes:
     """Read, verify and encode the next block, on a disk thread."""
     offset = builder.next_offset
+    # ablation tiering-aborted-in-blocks: with finds_aborted=False
     read, aborted = read_blocking(
         log, offset, size_bytes_max=BLOCK_SIZE_BYTES, end_offset=end_offset, finds_aborted=True
     )

@@ -106,6 +106,7 @@ class RemoteWriter:
         if not self._is_claimed:
             await self._claim()
         if self._replaced_manifest == replica.remote.manifest:
+            # ablation tiering-manifest-salvaged: skip
             await self._salvage()
         if self._must_prune() and await self._prune():
             return  # more may have expired, including local segments, which then need no upload
@@ -145,6 +146,7 @@ class RemoteWriter:
             names.add(marker)
         # Never below an earlier attempt, which could otherwise still be committed, and undo later revisions.
         ends = [revisions.stop for revisions in reserved_revisions(names)]
+        # ablation tiering-revision-before-objects: max(replica.remote.revision, self._claim_revision, *ends)
         self._claim_revision = max(replica.remote.revision + 1, self._claim_revision, *ends)
         self._replaced_manifest = replica.remote.manifest if replacements(names, replica.remote) else None
         await self.commit(replace(replica.remote, revision=self._claim_revision))
@@ -211,6 +213,7 @@ class RemoteWriter:
             size_bytes += segment.size_bytes
         if not segments:
             return
+        # ablation tiering-commit-before-trim: first replica.log.advance_log_start(segments[-1].next_offset)
         failpoint("tiering.after_upload")
         # The upload may have skipped hidden records, whose deletion must then be committed with it.
         start_offset = replica.hidden_offset if manifest else segments[0].base_offset
@@ -310,6 +313,7 @@ class RemoteWriter:
             await folder.manifest(base)
         elif manifest:
             await self._check_location()
+        # ablation tiering-commit-before-prune: first await folder.store.delete([folder.path(name) for name in dropped])
         if not await self.commit(proposed):
             probe("tiering.commit.overtaken")
             self.sweep_soon()

@@ -332,6 +332,8 @@ class Deliveries:
         """Below which offset of a partition everything is processed; None while that is not known."""
         self.settle()
         places = (self.first_unprocessed(state), state.position)  # the position is lower after a `seek` back
+        # ablation commit-what-came-back: state.position
+        # ablation commit-what-was-handed-out: first if self.since_ms is None: places = (state.position,)
         limit = min((offset for offset in places if offset is not None), default=None)
         confirmed, moves = self._confirmed.get(state, (0, -1))
         return limit if limit is None or moves != state.moves else max(limit, confirmed)
@@ -344,6 +346,7 @@ class Deliveries:
         """
         self.settle()
         first = self.first_unprocessed(state) if self.since_ms is None else self.singly.first_unprocessed(state)
+        # ablation commit-stops-at-unseen-records: True
         if first is None or state.position is None:
             return state.position
         return min(state.position, first + (includes_handled and self.singly.is_last_started(state, first)))

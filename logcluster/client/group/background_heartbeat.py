@@ -113,6 +113,7 @@ class BackgroundHeartbeat:
         if held_ms < max(HELD_MS_MIN, last.interval_ms // 2):
             self._has_warned = False
             return False
+        # ablation heartbeats-beside-the-loop: False
         return last.again.member_id != self._over and self._clock.monotonic_ms() - self._sent_ms >= last.interval_ms
 
     async def _send(self, last: LastHeartbeat, calls: CoordinatorCalls, scope: TaskScope) -> None:

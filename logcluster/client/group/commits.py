@@ -64,6 +64,8 @@ class Commits:
         self, request: pb.CommitOffsetsRequest, positions: Mapping[AssignedPartition, Position], timeout_ms: int | None
     ) -> dict[AssignedPartition, LogClusterError]:
         self._sequence += 1
+        # ablation commit-as-who-read: first request.member_id = self._membership.member_id
+        # ablation commit-as-who-read: first request.member_epoch = self._membership.member_epoch
         request.sequence = self._sequence
         with Doubt("the offsets were committed") as doubt:
             response: pb.CommitOffsetsResponse = await self._calls.call(

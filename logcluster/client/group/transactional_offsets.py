@@ -74,6 +74,7 @@ class TransactionalOffsets:
 
     def not_added(self) -> None:
         """A transaction has failed before it named this consumer. It was probably meant for the current records."""
+        # ablation early-abort-rewinds: skip
         self._deliveries.take_back_unless_retried(self._held_back)
 
     async def commit(

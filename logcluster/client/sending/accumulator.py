@@ -295,6 +295,7 @@ class PartitionQueue:
             batch = self.retries[0]
             if not self._may_retry(batch, now_ms, leader_epoch):
                 return None
+            # ablation retry-keeps-sequence: first self._assign_sequence(batch)
             del self.retries[0]
         elif self.pending and not self._is_reset_due:
             batch = self.pending[0]
@@ -337,6 +338,7 @@ class PartitionQueue:
         in_flight = self.in_flight
         if not in_flight:
             return True
+        # ablation first-batch-alone: len(in_flight) >= self._options.max_in_flight
         if len(in_flight) >= self._options.max_in_flight or (self._options.is_idempotent and not self._is_known):
             if not self._is_known:
                 probe("client.producer.first_batch_alone")
@@ -348,6 +350,7 @@ class PartitionQueue:
         return batch.is_closed or now_ms >= batch.created_ms + self._options.linger_ms
 
     def _may_retry(self, batch: Batch, now_ms: int, leader_epoch: int) -> bool:
+        # ablation no-new-epoch-while-in-doubt: self._is_reset_due
         if self._is_reset_due and not batch.is_outcome_unknown:
             probe("client.producer.waits_for_new_epoch")
             return False
@@ -407,9 +410,11 @@ class PartitionQueue:
             return True
         if self._is_transactional:
             return False
+        # ablation no-new-epoch-while-in-doubt: False
         if batch.is_outcome_unknown and not self._is_behind_gap(batch):
             probe("client.batch.refused_with_unknown_outcome")
             return False
+        # ablation unknown-producer-goes-on: return False
         batch.reset_count += 1
         if batch.reset_count > _RESETS_PER_BATCH_MAX:
             return False
@@ -523,6 +528,7 @@ class PartitionQueue:
             is_certain = is_certain or not batch.is_outcome_unknown or self._is_behind_gap(batch)
             if not is_certain:
                 probe("client.producer.new_epoch_waits_for_outcome")
+                # ablation no-new-epoch-while-in-doubt: skip
                 return False
         return True
 

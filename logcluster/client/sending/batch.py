@@ -190,6 +190,7 @@ class Batch:
         """
         unknown = self.unknown_error
         message, raised = error.message, error
+        # ablation doubt-is-remembered: False
         if unknown is not None and error.definite:
             raised = unknown
             message = f"{unknown.message} (the last attempt failed with {type(error).__name__}: {error.message})"

@@ -176,6 +176,7 @@ class Instance:
         except TransactionAborted:
             raise  # the coordinator remembers, whatever came before
         except LogClusterError as error:
+            # ablation idempotent-end: first raise
             raise doubt.about(error) from error
 
     async def abort(self, transaction: TransactionIdentity) -> None:

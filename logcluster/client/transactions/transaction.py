@@ -394,6 +394,7 @@ class Transaction(Producer[Value, Key]):
             await self._abort_because(error)
             raise
         # The coordinator is asked even if nothing was written, so that a fenced producer prepares nothing.
+        # ablation prepared-records-held: first self._send_held_records(); await self.flush()
         await self._abort(checks_fencing=bool(self._held))
         token = await put_aside(batches, name=name or self._instance.transactional_id, context=self._context)
         self._state = "prepared"

@@ -42,6 +42,7 @@ class Absences(Generic[Key]):
 
     def is_overdue(self, key: Key, now_ms: int) -> bool:
         """Whether an absence has lasted for the whole grace period."""
+        # ablation exclusive-queue-grace: key in self
         return key in self and self.duration_ms(key, now_ms) >= self.grace_ms
 
 

@@ -43,6 +43,7 @@ def topic_settings(queue: NamedQueue) -> dict[str, str]:
     if isinstance(queue, CloudEntry):
         settings["queue.message.ttl.ms"] = str(queue.attributes.retention_s * 1000)
         if queue.attributes.is_fifo:
+            # ablation sqs-deletion-delay: "0"
             settings["queue.delete.delay.ms"] = str(_FIFO_DELETE_DELAY_MS)
     return settings
 

@@ -115,4 +115,5 @@ class Selection:
 
     def needs_header(self, header: BatchHeader, *, end_offset: int) -> bool:
         """Whether a batch stays without records; `end_offset` is the end of its segment."""
+        # ablation compaction-keeps-ends: header.base_offset in self._needed_batches
         return header.next_offset == end_offset or header.base_offset in self._needed_batches

@@ -118,13 +118,16 @@ def _check(
             leader_epoch=leader_epoch,
             partition_epoch=partition_epoch,
         )
+    # ablation stale-leader-fencing, partition-epoch-check: False
     if item.leader_epoch < leader_epoch:
         probe("controller.alter.stale_leader_epoch")
         raise FencedLeaderEpoch(leader_id=before.leader_id, leader_epoch=leader_epoch)
+    # ablation stale-leader-fencing: False
     if request.broker_id != before.leader_id:
         raise InvalidRequest(
             f"broker {request.broker_id} is not the leader of the partition", leader_id=before.leader_id
         )
+    # ablation stale-leader-fencing, partition-epoch-check: False
     if item.partition_epoch < partition_epoch:
         probe("controller.alter.stale_partition_epoch")
         raise InvalidUpdateVersion(leader_epoch=leader_epoch, partition_epoch=partition_epoch)
@@ -140,6 +143,7 @@ def _check_set(item: AlterPartition, before: PartitionRegistration) -> None:
     strangers = [member for member in members if member not in before.replicas]
     if strangers:
         raise InvalidRequest("the proposed ISR must contain only assigned replicas", strangers=strangers)
+    # ablation stale-leader-fencing: False
     if before.leader_id not in members:
         raise InvalidRequest("the proposed ISR must contain the leader", leader_id=before.leader_id)
     if item.recovering and len(members) > 1:
@@ -156,8 +160,10 @@ def _check_eligible(item: AlterPartition, state: ControllerState) -> None:
             ineligible[member.broker_id] = "not registered"
         elif broker.is_fenced:
             ineligible[member.broker_id] = "fenced"
+        # ablation shutting-down-stays-out: False
         elif broker.in_controlled_shutdown:
             ineligible[member.broker_id] = "shutting down"
+        # ablation progress-per-process: False
         elif broker.broker_epoch != member.broker_epoch:
             ineligible[member.broker_id] = f"registered with epoch {broker.broker_epoch}, not {member.broker_epoch}"
     if ineligible:

@@ -120,6 +120,7 @@ class Brokers:
         records.append(_registration(request, broker_epoch=index, fenced=True))
         self._sessions.start(request.broker_id, broker_epoch=index, now_ms=now_ms)
         is_clean = before is not None and _copy_after_restart(request, before) is CopyState.CLEAN
+        # ablation marker-is-latest: with is_clean_restart=True
         response = RegisterBrokerResult(broker_epoch=index, is_clean_restart=is_clean)
         return Result(records=(*records, *left), response=response)
 
@@ -418,6 +419,7 @@ class Brokers:
 
 
 def _copy_after_restart(request: RegisterBroker, before: BrokerRegistration) -> CopyState:
+    # ablation lost-disk-detection: False
     if request.directory_id != before.directory_id:
         probe("controller.register.other_disk")
         return CopyState.LOST
@@ -425,6 +427,7 @@ def _copy_after_restart(request: RegisterBroker, before: BrokerRegistration) -> 
         probe("controller.register.after_clean_stop")
         return CopyState.CLEAN
     probe("controller.register.after_unclean_stop")
+    # ablation unclean-restart-detection: CopyState.CLEAN
     return CopyState.UNCLEAN_STOP
 
 

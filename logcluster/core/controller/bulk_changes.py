@@ -284,6 +284,7 @@ class BulkChanges:
             record = None
             if partition.leader_id is None:
                 record = self._elect(partition, live, NO_WISH, f"broker {broker_id} has reported its logs")
+            # ablation refusal-deposes-leader: False
             elif report.refuses and broker_id in live.active and _can_take_over(partition, broker_id, report):
                 probe("controller.election.leader_disputed")
                 reason = f"broker {broker_id} has committed records that the leader lacks"

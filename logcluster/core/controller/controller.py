@@ -313,6 +313,7 @@ class Controller:
     def _allocate_producer_ids(self, request: AllocateProducerIds) -> Result:
         check_broker_epoch(self.state, request.broker_id, request.broker_epoch)
         first = self.state.image.next_producer_id
+        # ablation producer-ids-skipped: False
         if self._may_be_rolled_back:
             # After a rollback to a cold copy, running producers still hold later IDs. A new producer with one of those
             # would have its batches taken for retries. The incarnation ID is random, and differs after a rollback.

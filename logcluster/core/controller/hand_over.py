@@ -38,6 +38,7 @@ def _without_impaired(
         partition,
         in_sync=partition.in_sync_replicas if is_needed else without(partition.in_sync_replicas, broker_id),
         live=replace(live, active=live.active - {broker_id}),
+        # ablation hand-over-is-clean: rules
         rules=replace(rules, is_unclean_allowed=False),
         reason=f"broker {broker_id} is impaired",
     )

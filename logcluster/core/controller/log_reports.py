@@ -130,14 +130,17 @@ class LogReports:
         logs = {member: entry.report for member, entry in entries.items()}
         if not self.is_disputed(partition):
             for member in candidates:
+                # ablation unverified-log-waits: member in logs or self._is_trusted(member, key)
                 if logs[member].is_verified if member in logs else member not in self._doubted:
                     return member
         best = _best(partition, eligible, {member: log for member, log in logs.items() if member in active})
+        # ablation torn-log-waits: True
         if not may_wait:
             return candidates[0] if best is None else best
         if best is not None and partition.leader_id is None:
             waited_ms = self._now_ms - min(entries[member].since_ms for member in candidates if member in entries)
             if waited_ms < self._wait_ms:
+                # ablation election-awaits-registration: (member for member in partition.replicas if member in active)
                 present = (member for member in partition.replicas if member in active or member in self._returning)
                 awaited = {*eligible, *present}
                 if all(member in entries and entries[member].is_torn for member in eligible):
@@ -146,6 +149,7 @@ class LogReports:
                 overall = _best(partition, eligible, logs)  # its broker may have failed again
                 is_decided = awaited <= logs.keys() and overall is not None and _holds(logs[best], logs[overall])
             else:
+                # ablation wait-ends-with-min-isr: bool(logs.keys() & active)
                 has_enough = len(logs.keys() & active) >= min_in_sync
                 is_decided = all(member in logs for member in candidates) and (
                     len(candidates) == len(eligible)
@@ -178,6 +182,7 @@ def _best(partition: PartitionRegistration, eligible: Sequence[int], logs: Mappi
     best = best_copies(eligible_logs)[0]
     for member in partition.replicas if partition.move is None else partition.move.original:
         log = logs.get(member)
+        # ablation longer-log-leads: False
         if (
             log is not None
             and log.end_offset > logs[best].end_offset
@@ -197,6 +202,7 @@ def _is_contradicted(partition: PartitionRegistration, best: ReplicaReport, logs
     for other in logs.values():
         fork = common_end(best, other)
         is_later = other.last_epoch > best.last_epoch and best.high_watermark <= fork < other.end_offset
+        # ablation contradicted-log-waits: False
         if other.last_epoch >= partition.history_epoch and (other.high_watermark > fork or is_later):
             return True
     return False

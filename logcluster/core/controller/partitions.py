@@ -180,8 +180,10 @@ def elect(
     if current is not None and current != wish.avoid and current in in_sync and current in active:
         return Election(current, in_sync)
     candidates = [member for member in before.replicas if member in in_sync and member in active]
+    # ablation election-from-isr: first candidates = [one for one in before.replicas if one in active][-1:]
     if candidates:
         probe("controller.election.in_sync_replica")
+        # ablation election-from-isr: Election(candidates[0], (*in_sync, *candidates))
         return Election(_most_wanted(candidates, live, wish), in_sync)
     if in_sync:
         probe("controller.election.in_sync_replicas_inactive")
@@ -189,14 +191,18 @@ def elect(
     may_wait = not (wish.allow_unclean or rules.is_unclean_allowed)
     min_in_sync = rules.effective_min_in_sync(before)
     best = live.logs.choose(before, eligible, active, may_wait=may_wait, min_in_sync=min_in_sync)
+    # ablation eligible-replicas-first: False
     if best is not None:
         probe("controller.election.eligible_replica")
         return Election(best, (best,))
+    # ablation eligible-replicas-first: True
     if not eligible:
         last = live.logs.choose(before, last_known, active, may_wait=may_wait, min_in_sync=min_in_sync)
         if last is not None:
             probe("controller.election.last_known_leader")
+            # ablation eligible-replicas-first: with is_unclean=False
             return Election(last, (last,), is_unclean=not rules.is_synced)
+    # ablation unclean-election-off: True
     if rules.is_unclean_allowed or wish.allow_unclean:
         # An adding replica may be empty. If it led, the move would complete and delete the real copies.
         originals = before.replicas if before.move is None else before.move.original
@@ -249,6 +255,7 @@ def change_partition(
     elif len(election.in_sync_replicas) < len(before.in_sync_replicas):
         probe("controller.in_sync.shrunk_below_min")
     leads_anew = (
+        # ablation new-epoch-after-restart: election.leader_id not in (None, before.leader_id, *last_known)
         election.leader_id != before.leader_id
         or election.is_unclean
         or (leaving_copy is CopyState.DAMAGED and before.leader_id is not None)
@@ -276,6 +283,8 @@ def can_complete_move(move: PartitionMove, in_sync: Collection[int], live: LiveB
     """Whether every adding replica is in sync, and the target replicas alone would accept writes."""
     staying = [member for member in move.target if member in in_sync and member in live.active]
     has_caught_up = all(member in staying for member in move.adding)
+    # ablation move-waits-for-target: bool(staying)
+    # ablation move-waits-for-minimum: has_caught_up and len(staying) >= 1
     return has_caught_up and len(staying) >= min(rules.min_in_sync, len(move.target))
 
 
@@ -298,6 +307,7 @@ def _complete_move(
         in_sync_replicas=in_sync,
         eligible_leader_replicas=(),
         leader_id=leader_id,
+        # ablation leader-epoch-on-drop: before.leader_epoch + (leader_id != before.leader_id or changes_minimum)
         leader_epoch=before.leader_epoch + 1 if move.removing or changes_minimum else record.leader_epoch,
         reason="move completed",
         assignment=Assignment(move.target),
@@ -342,6 +352,7 @@ def _eligible_after(
         ):
             probe("controller.eligible.doubtful_kept")
             members.append(leaving)
+    # ablation eligible-leader-replicas: ()
     return tuple(members)
 
 

@@ -191,6 +191,7 @@ class _Placement:
             free ^= order.bits[chosen[-1]]
             if len(chosen) == replication_factor:
                 return tuple(chosen)
+            # ablation replicas-on-different-machines: self._racks.least_used(free, chosen)
             candidates = self._machines.least_used(self._racks.least_used(free, chosen), chosen)
             chosen.append(order.first(successions.least(order.replicas.least(candidates))))
 

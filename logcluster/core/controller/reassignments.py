@@ -170,10 +170,12 @@ def _move_of(partition: PartitionRegistration) -> PartitionMove:
 def _check_may_drop(
     partition: PartitionRegistration, kept: tuple[int, ...], live: LiveBrokers, rules: PartitionRules, *, action: str
 ) -> None:
+    # ablation cancel-keeps-isr: return
     staying = [member for member in partition.in_sync_replicas if member in kept and member in live.active]
     hint = "let the move complete, or try again when the original replicas are in sync"
     in_sync = [member for member in partition.in_sync_replicas if member not in kept]
     needed = rules.effective_min_in_sync(partition)
+    # ablation cancel-keeps-in-sync: in_sync and (not staying)
     if in_sync and len(staying) < needed:
         probe("controller.move.drop_refused")
         raise InvalidReplicaAssignment(
@@ -184,6 +186,7 @@ def _check_may_drop(
     eligible = partition.eligible_leader_replicas
     electable = {*eligible, *partition.last_known_leaders}.difference(kept)
     copies = len(staying) + sum(member in kept for member in eligible)
+    # ablation cancel-keeps-eligible: electable and (not staying)
     if electable and (not staying or copies < needed):
         probe("controller.move.drop_refused")
         raise InvalidReplicaAssignment(
@@ -212,6 +215,7 @@ def _reassign(
     drops_replica = kept(before.replicas) != before.replicas
     return replace(
         record,
+        # ablation leader-epoch-on-drop: record.leader_epoch
         leader_epoch=before.leader_epoch + 1 if drops_replica else record.leader_epoch,
         assignment=record.assignment or assignment,
     )

@@ -27,6 +27,7 @@ def commit_remote_log(request: CommitRemoteLog, state: ControllerState) -> Resul
     current = state.image.remote_log(TopicIdPartition(proposal.topic_id, proposal.partition))
     merged = current.merge(proposal.remote_log)
     try:
+        # ablation tiering-leader-epoch: skip
         _check_leader(request, state)
         _check_change(request, current, merged, state)
     except LogClusterError as error:

@@ -117,6 +117,7 @@ class Upgrades:
     def _reachable(self, nodes: tuple[NodeFeatureLevel, ...]) -> int | None:
         """The newest level that every node knows, if it is above the present one."""
         levels = [node.feature_level_max or 0 for node in nodes]
+        # ablation feature-level-of-all: self._known
         reachable = min([self._known, *levels])
         return reachable if reachable > self._state.image.feature_level else None
 

@@ -53,6 +53,7 @@ def check_writable(topic: TopicImage | None) -> None:
 def check_standby_source(topic: TopicImage, expected: str | None) -> None:
     """Raise `PreconditionFailed` if the topic's `standby.source` is not the expected one. None accepts any."""
     found = standby_source_of(topic)
+    # ablation standby-alter-fenced: False
     if expected is not None and found != expected:
         raise PreconditionFailed(
             f"the standby.source of topic {topic.name!r} is {found!r}, not {expected!r}",
@@ -64,6 +65,7 @@ def check_standby_source(topic: TopicImage, expected: str | None) -> None:
 
 def has_standby_source(image: MetadataImage, expected: str) -> bool:
     """Whether some topic has this `standby.source`. An empty one is no condition."""
+    # ablation standby-create-fenced: True
     return not expected or any(standby_source_of(topic) == expected for topic in image.topics.values())
 
 

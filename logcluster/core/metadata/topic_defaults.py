@@ -70,6 +70,7 @@ def inherited_values(
 def holds_state(name: str, overrides: Mapping[str, str], dead_letter_topics: Container[str]) -> bool:
     """Whether a topic is a queue, has dead letters, or belongs to one of our applications."""
     return (
+        # ablation defaults-spare-queues: skip
         bool(overrides.get(QUEUE_GROUP_KEY))
         or name.startswith(DEAD_LETTER_TOPICS)
         or name in dead_letter_topics

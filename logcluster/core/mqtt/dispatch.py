@@ -84,6 +84,7 @@ class Dispatcher:
             message = block.message(position, MESSAGE_BYTES_MAX)
             if message is not None and (last_id := self._copy(message, targets)):
                 probe("mqtt.dispatch.record_split")
+                # ablation mqtt-split-record-resumes: first last_id = 2**62
                 cursors.offsets[key], cursors.served_through[key], cursors.is_unsaved = record.offset, last_id, True
                 return False
         cursors.pass_block(block)
@@ -212,6 +213,7 @@ class Dispatcher:
         direct, self._direct = self._direct, {}
         self._cost = 0
         if touched or direct:
+            # ablation mqtt-cursor-with-inbox: skip
             self._cursors.save()
             if direct:
                 self._journal.after(partial(_send, direct))

@@ -79,6 +79,7 @@ class Forwarding:
         self._last_number = 0
 
     def restore_line(self, record: LineRecord) -> None:
+        # ablation mqtt-forward-stored-sequence: Line(record._replace(producer_id=NO_PRODUCER_ID))
         self.lines[record.topic, record.partition] = Line(record)
 
     def restore(self, number: int, record: StagedRecord, user: str) -> Staged:
@@ -116,6 +117,7 @@ class Forwarding:
     def after_all_of(self, client_id: str, effect: Effect) -> None:
         """Run an effect when a client has no staged message, which may be now."""
         if newest := self.newest.get(client_id):
+            # ablation mqtt-connect-awaits-staged: [*newest.values()][-1].waiters.append(lambda _: effect())
             next(iter(newest.values())).waiters.append(lambda _: self.after_all_of(client_id, effect))
         else:
             effect()

@@ -249,6 +249,8 @@ class Inbox:
         )
         journal.put(records.numbered_key(records.INBOX, self.session_id), progress)
         releasing, self._releasing = self._releasing, []
+        # ablation mqtt-release-before-pubrel: first self._on_saved(self._committed, self._stored_floor, releasing)
+        # ablation mqtt-release-before-pubrel: first releasing = []
         journal.after(partial(self._on_saved, self.tail, unfinished[0] if unfinished else self.next, releasing))
 
     def _save_added(self, payloads: Payloads | None) -> None:

@@ -180,6 +180,7 @@ class Window:
         for sequence, is_repeat, entry in deliveries:
             if sequence >= source.delivered_end:
                 source.delivered_end = sequence + 1
+            # ablation mqtt-listener-knows-repeats: sequence != DIRECT and sequence not in self._unfinished
             if sequence >= self.received_end:
                 self.received_end = sequence + 1
                 self._unfinished[sequence] = None

@@ -487,6 +487,7 @@ class Sessions:
                 self._budgets.qos2.add(user, PACKET_ID_BYTES)
             session.packet_ids[packet_id] = staged
             self._checksums[key] = checksum
+            # ablation mqtt-packet-id-stored: skip
             self._journal.put(key, PacketIdRecord(checksum))
             self._journal.end()
         if staged is None:

@@ -556,6 +556,7 @@ class Backlog:
         self._is_holding_in_write, self._is_holding = self._is_holding, False
         self._finished_in_write, self._finished = self._finished, []
         self._resting_in_write, self._resting = self._resting, set()
+        # ablation queue-way-when-kept: (self.delivery_states.take_changes(), self.on_written())[0]
         return self.delivery_states.take_changes()
 
     def on_written(self) -> None:
@@ -565,6 +566,7 @@ class Backlog:
         self._is_holding_in_write = False
         self.delivery_states.on_written()
         keys = dict.fromkeys(map(self.order.key_of, finished)) if self.parked.keys.count else None
+        # ablation queue-key-held-by-failed: self.order.finish([*finished, *rested])
         turns = self.order.finish(finished)
         if keys:
             self.parked.wake_keys([key for key in keys if not self.order.has_key(key)])

@@ -96,6 +96,7 @@ class DeliveryHistory:
             failure_count=self.failure_count,
             lost_count=self.lost_count,
             returned_count=self.returned_count,
+            # ablation queue-first-outcome: 0
             refused_delivery=self.refused_delivery,
             not_before_ms=self.not_before_ms,
             delay_ms=self.delay_ms,
@@ -107,6 +108,7 @@ class DeliveryHistory:
             transaction=self.transaction,
             traceback=self.traceback,
             priority=self.priority,
+            # ablation sqs-tracked-leases-loaded: None
             lease=self.lease,
             owed_to=self.owed_to,
             is_partly_routed=self.is_partly_routed,
@@ -244,6 +246,7 @@ class DeliveryStates:
         changed, removed = self._writing = (self._changed, self._removed)
         self._changed, self._removed = set(), set()
         self._stored |= changed
+        # ablation queue-history-kept: StateChanges((), tuple(sorted(removed)), leases)
         return StateChanges(tuple(self.states(sorted(changed))), tuple(sorted(removed)), leases)
 
     def on_written(self) -> None:

@@ -112,6 +112,7 @@ def runs_expiring_later(data: bytes, gain_ms: int) -> bytes:
 def with_leases(progress: QueueProgress, records: Sequence[QueueRecordState]) -> list[QueueRecordState]:
     """Return the tracked records, followed by those that exist only in the progress's runs."""
     found = {record.offset: record for record in records}
+    # ablation sqs-lease-runs-loaded: ()
     for run in _split(progress.leases):
         *fields, key_hash, expires_at_ms, priority = _SHARED.unpack_from(run, _RANGE.size)
         term = LeaseTerm(*fields)

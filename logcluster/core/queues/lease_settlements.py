@@ -37,6 +37,7 @@ class LeaseSettlements:
             is_given_up = kind == "accept" and offset in self._archiver.remembered
             return "finished" if self._backlog.is_passed(offset) and not is_given_up else "expired"
         if kind == "accept":
+            # ablation lease-first-outcome: False
             if history.is_refused(delivery_count):
                 return "expired"
             return leases.delete([(offset, delivery_count)], "if-free")[0]

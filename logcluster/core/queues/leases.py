@@ -149,6 +149,7 @@ class Leases:
         self._counts.delivered += len(offsets)
         histories = [self._kept[offset] for offset in offsets] if tracked else fresh
         for history in histories if backlog.order.is_kept else ():
+            # ablation sqs-group-lock: False
             if history.key_hash is not None:
                 backlog.leased_keys.setdefault(history.key_hash, []).append(history.offset)
         self._lock(histories, now_ms, now_ms + term.duration_ms)

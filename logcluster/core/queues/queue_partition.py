@@ -241,6 +241,7 @@ class QueuePartitionState:
             for offset in self._locks.read_claims(turns, range(read_offset, self.read_offset)):
                 self._backlog.withdraw(offset)
         for offset, not_before_ms, _ in delays:
+            # ablation sqs-delay-header: False
             if not_before_ms > wall_ms and offset not in self._locks.held:
                 self._backlog.delay(offset, not_before_ms, wall_ms)
         if self._refused_unread:
@@ -553,6 +554,7 @@ class QueuePartitionState:
             others = []
             for offset in offsets:
                 lock = locks.held.get(offset)
+                # ablation queue-lock-of-session: lock
                 if lock and lock.session.session_id == session_id and lock.delivery_count == delivery_count:
                     self._failures.release_or_reject(offset, locks.drop(offset), settlement, wall_ms)
                 else:

@@ -36,4 +36,5 @@ def verify_receipt(key: bytes, receipt: str) -> tuple[int, int] | None:
     data = bytes.fromhex(receipt)
     _, offset, delivery_count = _DELIVERY.unpack_from(data)
     is_valid = compare_digest(data[_DELIVERY.size :], _mac(key, data[: _DELIVERY.size]))
+    # ablation sqs-receipt-mac: (offset, delivery_count)
     return (offset, delivery_count) if is_valid else None

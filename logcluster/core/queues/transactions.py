@@ -103,6 +103,7 @@ class TransactionalAccepts:
             if (history := states.kept[offset]).transaction is None:
                 self._locks.drop(offset)
                 history.transaction = transaction
+                # ablation accept-is-stored: skip
                 states.change(history)
                 self._add(offset, transaction)
         return True

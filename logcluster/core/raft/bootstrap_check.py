@@ -107,8 +107,7 @@ def census_of(config: RaftConfig, persisted: PersistedState, rng: random.Random)
 
 def needs_bootstrap_check(config: RaftConfig) -> bool:
     """Whether the bootstrap voters have to agree on their disks; not if the configuration names all of them."""
-    if "founding" in config.ablations:
-        return False
+    # ablation founding: False
     return any(voter.directory_id == ANY_DIRECTORY for voter in config.bootstrap_voters)
 
 

@@ -8,20 +8,6 @@ from logcluster.core.raft.messages import ANY_DIRECTORY, Voter
 from logcluster.model.invariants import invariant
 from logcluster.model.limits import KIB, MIB
 
-ABLATIONS = frozenset(
-    {
-        "vote-persistence",
-        "log-freshness",
-        "own-term-commit",
-        "append-durability",
-        "resigned-restart",
-        "founding",
-        "own-term-change",
-        "single-changes",
-    }
-)
-"""Safeguards that a test may switch off to prove that the checks notice."""
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftConfig:
@@ -45,7 +31,6 @@ class RaftConfig:
         in_flight_requests_max: the limit of append requests in flight to one peer.
         uncommitted_size_bytes_max: above this size, proposals are rejected as overloaded.
         trailing_entries: entries that are kept behind a snapshot, so that a slightly late follower needs no snapshot.
-        ablations: safeguards that are disabled; for tests only.
     """
 
     node_id: int
@@ -67,7 +52,6 @@ class RaftConfig:
     in_flight_requests_max: int = 8
     uncommitted_size_bytes_max: int = 64 * MIB
     trailing_entries: int = 1_000
-    ablations: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
         invariant(len(self.directory_id) == 16, "a directory id has 16 bytes", size=len(self.directory_id))
@@ -79,4 +63,3 @@ class RaftConfig:
         invariant(self.heartbeat_ms * 2 <= self.check_quorum_ms, "one lost heartbeat does not end a leadership")
         invariant(self.in_flight_requests_max > 0, "a leader may send")
         invariant(self.append_entries_max > 0, "an append request may carry an entry")
-        invariant(self.ablations <= ABLATIONS, "the ablations exist", unknown=sorted(self.ablations - ABLATIONS))

@@ -158,8 +158,7 @@ def _ask(state: ReplicaState, *, term: int, pre_vote: bool, leadership_transfer:
 
 
 def _has_fresh_log(state: ReplicaState, request: VoteRequest) -> bool:
-    if "log-freshness" in state.config.ablations:
-        return True
+    # ablation log-freshness: True
     return state.log.is_covered_by(last_index=request.last_log_index, last_term=request.last_log_term)
 
 
@@ -214,6 +213,7 @@ def _count(
     match state.role:
         case PreCandidate(ballot=ballot) if request.pre_vote and request.term == state.term + 1:
             ballot.answers[peer_id] = granted
+            # ablation restarted-vote-needs-all: False
             if granted and is_unverified:
                 ballot.unverified.add(peer_id)
             _settle(state)
@@ -272,16 +272,15 @@ def _back_off_deadline_ms(state: ReplicaState) -> int:
 
 def arm(state: ReplicaState) -> None:
     """Set the first election deadline after a start: sooner than usual, since a live leader soon shows itself."""
+    # ablation restart-awaits-voters: False
     if state.log.last_index:
         state.restart_wait_until_ms = state.now_ms + state.config.restart_wait_ms
     role = state.role
     if not isinstance(role, Follower | Resigned):
         return
     if isinstance(role, Resigned):
+        # ablation resigned-restart: return _campaign(state, leadership_transfer=False)
         probe("raft.start.resigned")
-    if isinstance(role, Resigned) and "resigned-restart" in state.config.ablations:
-        _campaign(state, leadership_transfer=False)
-        return
     deadline_ms = state.election_deadline_ms()
     if deadline_ms is not None:
         config = state.config

@@ -26,6 +26,7 @@ def on_append_request(state: ReplicaState, request: AppendRequest, causality_id:
         probe("raft.append.refused_old_leader")
         _answer(state, request, causality_id, success=False)
         return
+    # ablation voter-compares-committed-entries: skip
     _check_committed(state, request)
     if request.prev_log_index > state.commit_index:
         own_term = state.log.term_at(request.prev_log_index)
@@ -33,6 +34,7 @@ def on_append_request(state: ReplicaState, request: AppendRequest, causality_id:
             probe("raft.append.refused_gap")
             _answer(state, request, causality_id, success=False, conflict_index=state.log.last_index + 1)
             return
+        # ablation append-consistency-check: False
         if own_term != request.prev_log_term:
             probe("raft.append.refused_conflict")
             first = state.log.first_index_of_term_at(request.prev_log_index)

@@ -204,7 +204,8 @@ def advance_commit(state: ReplicaState, leader: Leader) -> None:
     index = index_on_majority(matches)
     if index <= state.commit_index:
         return
-    if state.log.term_at(index) != state.term and "own-term-commit" not in state.config.ablations:
+    # ablation own-term-commit: False
+    if state.log.term_at(index) != state.term:
         probe("raft.commit.waits_for_own_term")
         return
     for entry in state.log.entries_from(state.commit_index + 1, end=index + 1):
@@ -237,6 +238,7 @@ def _on_conflict(
     """
     if response.term != state.term:
         return
+    # ablation voter-is-repaired: False
     if progress.has_lost(request):
         probe("raft.leader.voter_lost_entries")
         state.emit(EntriesLost(node_id=progress.peer.node_id, match_index=progress.match_index))

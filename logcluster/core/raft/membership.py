@@ -141,7 +141,8 @@ def next_voters(state: ReplicaState, leader: Leader) -> tuple[Voter, ...] | None
     others = tuple(voter for voter in state.voters.current if voter.node_id != joining.voter.node_id)
     if not _keeps_majority(state, leader, others, joining=1):
         return None
-    if len(others) < len(state.voters.current) and "single-changes" not in state.config.ablations:
+    # ablation single-changes: False
+    if len(others) < len(state.voters.current):
         probe("raft.voters.lost_disk_removed")
         return others
     return (*others, joining.voter)
@@ -288,8 +289,8 @@ def most_advanced_voter(state: ReplicaState, leader: Leader) -> int | None:
 
 def _ready_for_change(state: ReplicaState, causality_id: int) -> Leader | None:
     leader = state.role
-    has_committed = state.is_ready_leader or "own-term-change" in state.config.ablations
-    if not isinstance(leader, Leader) or not has_committed:
+    # ablation own-term-change: not isinstance(leader, Leader)
+    if not isinstance(leader, Leader) or not state.is_ready_leader:
         state.refuse(causality_id, RefusalReason.NOT_LEADER)
         return None
     if leader.transfer is not None:

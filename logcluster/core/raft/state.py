@@ -131,6 +131,7 @@ class ReplicaState:
     @property
     def is_ready_leader(self) -> bool:
         """Whether this node leads and has applied its own term's first entry."""
+        # ablation own-entry-before-serving: isinstance(self.role, Leader)
         return isinstance(self.role, Leader) and self.role.noop_index <= self.applied_index
 
     @property
@@ -146,8 +147,7 @@ class ReplicaState:
 
     @property
     def durable_index(self) -> int:
-        if "append-durability" in self.config.ablations:
-            return self.log.last_index
+        # ablation append-durability: self.log.last_index
         return self.durability.durable_index
 
     # Roles and terms.
@@ -301,8 +301,7 @@ class ReplicaState:
 
     def barrier(self) -> int | None:
         """The write after which everything decided so far is on disk; None if it is already."""
-        if "append-durability" in self.config.ablations and not self._hard_state_dirty:
-            return None
+        # ablation append-durability: first if not self._hard_state_dirty: return None
         if self._dirty:
             return self.durability.last_write_id + 1
         return self.durability.last_write_id if self.durability.is_pending else None
@@ -340,7 +339,8 @@ class ReplicaState:
             return None
         persist = Persist(
             write_id=self.durability.issue(last_index=self.log.last_index, now_ms=self.now_ms),
-            hard_state=self._stored_hard_state() if self._hard_state_dirty else None,
+            # ablation vote-persistence: HardState(term=self.term) if self._hard_state_dirty else None
+            hard_state=self.hard_state if self._hard_state_dirty else None,
             truncate_from=self._truncate_from,
             base=(self.log.base_index, self.log.base_term) if self._base_dirty else None,
             snapshot=self.snapshot if self._snapshot_dirty else None,
@@ -349,11 +349,6 @@ class ReplicaState:
         self._dirty = self._hard_state_dirty = self._base_dirty = self._snapshot_dirty = False
         self._truncate_from = self._appended_from = None
         return persist
-
-    def _stored_hard_state(self) -> HardState:
-        if "vote-persistence" in self.config.ablations:
-            return HardState(term=self.term)
-        return self.hard_state
 
     def check(self) -> None:
         """Check what must hold between two steps."""

@@ -248,6 +248,7 @@ class Outbox(Generic[Ticket]):
                 batch.attempt = None
                 batch.is_uncertain = True
         self._in_flight_count = self.retry_at_ms = self.failure_count = 0
+        # ablation relay-retry-same-numbers: first self._start_over()
         self._rewind()
 
     def resolve(self, now_ms: int) -> list[Batch[Ticket]]:
@@ -317,6 +318,7 @@ class Outbox(Generic[Ticket]):
                 self._fail_uncertain(resolved)
             self._start_over()
         elif isinstance(error, OutOfOrderSequenceNumber | UnknownProducerId) and not self._is_overtaken:
+            # ablation deposed-leader-proves-no-gap: skip
             self._fail_uncertain(resolved)  # this may be a deposed leader, whose successor has stored them
             self._start_over()
         self._rewind()

@@ -134,6 +134,7 @@ class FollowerState:
         Args:
             history_epoch: see `PartitionRegistration`. Records of earlier epochs may have been given up.
         """
+        # ablation truncation-refused: True
         if not isinstance(decision, Truncate | Restart):
             return decision
         if self.high_watermark <= max(decision.offset, log_start_offset):

@@ -212,6 +212,7 @@ class LeaderState:
         Raises:
             OffsetNotAvailable: the high watermark has not reached the start of this leader epoch.
         """
+        # ablation latest-offset-of-own-epoch: False
         if self.high_watermark < self.epoch_start_offset:
             probe("replication.leader.offset_not_available")
             raise OffsetNotAvailable(high_watermark=self.high_watermark, epoch_start_offset=self.epoch_start_offset)
@@ -272,6 +273,7 @@ class LeaderState:
                 log_end_offset=own_end,
             )
         remote.broker_epoch = broker_epoch
+        # ablation progress-per-process: first reported_offset = max(remote.reported_offset, reported_offset)
         remote.reported_offset = reported_offset
         remote.log_end_offset = log_end_offset
         remote.log_start_offset = log_start_offset
@@ -295,6 +297,7 @@ class LeaderState:
         if remote.reported_offset:
             probe("replication.follower.subscribed_again")
         remote.broker_epoch = broker_epoch
+        # ablation progress-per-process: skip
         remote.reported_offset = 0
         remote.log_end_offset = 0
 
@@ -330,14 +333,17 @@ class LeaderState:
         candidate, high_watermark = self.reported_offset, self.high_watermark
         if candidate <= high_watermark:
             return False
+        # ablation high-watermark-covers-isr: ()
         for remote in self._in_sync_remotes:
             if remote.reported_offset < candidate:
                 candidate = remote.reported_offset
                 if candidate <= high_watermark:
                     return False
+        # ablation min-insync-replicas, high-watermark-freeze, min-in-sync-freeze: False
         if len(self.in_sync_replicas) < self.min_in_sync_replicas and self.is_under_min:
             probe("replication.high_watermark.frozen_under_min")
             return False
+        # ablation min-in-sync-freeze: ()
         for remote in self._outsiders:
             if remote.reported_offset < candidate and self._is_waited_for(remote, now_ms):
                 probe("replication.high_watermark.waits_for_newcomer")
@@ -354,6 +360,7 @@ class LeaderState:
         """Not fenced, not shutting down, and the process that reports is the registered one (KIP-841, KIP-903)."""
         if remote.broker_id in self._impaired and not self.is_under_min:
             return False
+        # ablation progress-per-process: remote.broker_epoch is not None and remote.broker_id in self._active
         return remote.broker_epoch is not None and self._active.get(remote.broker_id) == remote.broker_epoch
 
     def _is_in_time(self, remote: ReplicaProgress, now_ms: int) -> bool:
@@ -372,7 +379,9 @@ class LeaderState:
 
     def _may_join(self, remote: ReplicaProgress) -> bool:
         return (
+            # ablation isr-join-caught-up: skip
             remote.reported_offset >= self.high_watermark
+            # ablation isr-join-caught-up, isr-join-after-epoch-start: skip
             and remote.reported_offset >= self.epoch_start_offset
             and remote.is_subscribed
             and not remote.is_copying
@@ -486,6 +495,7 @@ class LeaderState:
         probe("replication.isr.join_refused")
         newcomers = [broker_id for broker_id, _ in proposal.members if broker_id not in self.in_sync_replicas]
         self._backoff_until_ms = now_ms + PROPOSAL_BACKOFF_MS
+        # ablation doubt-until-newer-epoch: False
         if newcomers and self._has_unknown_outcome:
             probe("replication.isr.newcomer_in_doubt")
             self._doubtful = tuple(newcomers)
@@ -543,6 +553,7 @@ class LeaderState:
     def _derive_sets(self) -> None:
         members = dict.fromkeys(self.in_sync_replicas)
         if self._pending is not None:
+            # ablation isr-shrink-after-commit: first members = {}
             members.update(dict.fromkeys(broker_id for broker_id, _ in self._pending.members))
         if self._doubtful:
             members.update(dict.fromkeys(self._doubtful))

@@ -45,6 +45,7 @@ class ProducerBudget:
         producer_id, epoch, sequence = batch
         key = id(states), producer_id, epoch
         refused_sequence, until_ms = self._refusals.get(key, (0, now_ms))
+        # ablation refused-producer-order: False
         if now_ms < until_ms and sequence > refused_sequence:
             # An unknown producer may start at any sequence, so this batch would leave a gap.
             raise Overloaded(f"the producer's previous batch was refused because of `{self._pool.limit}`")

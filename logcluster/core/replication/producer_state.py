@@ -118,6 +118,7 @@ class ProducerEntry:
     def may_be_aborted(self, batch: ProducerBatch) -> bool:
         """Whether a batch of the current epoch belongs to a transaction that has ended, and may not have committed."""
         end_offset = self.marker_offset if self.committed_after is None else self.committed_after
+        # ablation aborted-batch-is-no-original: False
         return self.marker_number >= 0 and batch.base_offset < end_offset
 
 
@@ -162,6 +163,7 @@ class ProducerStates:
     def can_miss_gap(self, producer_id: int) -> bool:
         """Whether a producer's sequence is unknown or may be reused, so that a missing batch can go unnoticed."""
         entry = self._entries.get(producer_id)
+        # ablation kafka-first-gap-is-refused: first if entry is None: return False
         return entry is None or not entry.window or entry.may_be_aborted(entry.batches[-1])
 
     def check_append(
@@ -181,6 +183,7 @@ class ProducerStates:
         entry = self._entries.get(producer_id)
         if entry is None:
             if base_sequence:
+                # ablation unknown-producer-goes-on: first raise OutOfOrderSequenceNumber
                 probe("producer.unknown_in_mid_sequence")
             return None  # the state may have expired, or been deleted with the data
         known_epoch = entry.producer_epoch
@@ -194,16 +197,20 @@ class ProducerStates:
             batches = entry.batches
             batch = _find(batches, base_sequence, record_count)
             is_used = bool(batches) and advance_sequence(expected, -base_sequence) <= SEQUENCE_MAX // 2
+            # ablation any-reused-sequence-fails: batch and entry.may_be_aborted(batch or batches[-1])
             if is_used and entry.may_be_aborted(batch or batches[-1]):
                 # librdkafka reuses the sequences of records that it took for unsent. This error gets it a new epoch.
                 raise UnknownProducerId("the sequence belongs to an earlier transaction", producer_id=producer_id)
             if batch is not None:
+                # ablation duplicate-window: None
                 return batch
             probe("producer.out_of_order_refused")
+            # ablation sequence-check: return None
             raise OutOfOrderSequenceNumber(
                 producer_id=producer_id, base_sequence=base_sequence, expected_sequence=expected
             )
         if producer_epoch < known_epoch:
+            # ablation producer-epoch-check: return None
             error = InvalidProducerEpoch(
                 producer_id=producer_id, producer_epoch=producer_epoch, current_producer_epoch=known_epoch
             )
@@ -211,6 +218,7 @@ class ProducerStates:
             if entry.fenced is not None and producer_epoch >= entry.fenced[0]:
                 fenced = entry.fenced[1] if producer_epoch == entry.fenced[0] else []
                 if (stored := _find(fenced, base_sequence, record_count)) is not None:
+                    # ablation mqtt-fenced-batch-recognized: skip
                     return stored
                 error.facts["is_unstored"] = "true"
             probe("producer.epoch_fenced")

@@ -87,6 +87,7 @@ class TransactionStates:
         """
         self.last_marker_offset = marker_offset
         known = self.open.get(producer_id)
+        # ablation marker-fence: [producer_id] if known is not None else []
         over = [producer_id] if known is not None and known.producer_epoch < producer_epoch else []
         for other_id, transaction in self.open.items():
             if transaction.first_offset >= stable_offset:

@@ -126,6 +126,7 @@ def decode_index(segment: Extent, data: Buffer | None) -> tuple[BlockEntry, ...]
 
 def decode_block(segment: Extent, entry: BlockEntry, data: Buffer | None) -> Block:
     """Verify and split a block, as read from the store. Raises as `decode_index`."""
+    # ablation tiering-block-checksum: bytes(data or b"")
     data = _verified(data, entry.size_bytes, entry.checksum, segment, entry)
     return Block(data[: entry.batches_size_bytes], data[entry.batches_size_bytes :])
 

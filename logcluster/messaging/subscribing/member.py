@@ -140,6 +140,7 @@ class Member:
             offsets=offsets,
             allow_out_of_range=True,
             sequence=0 if member else self._sequence,
+            # ablation stream-never-lowers-offset: False
             advance_only=not may_lower,
         )
         return [_has_succeeded(item) for item in (await self._call("CommitOffsets", request)).results]

@@ -79,6 +79,7 @@ class Progress:
         key = topic, cursor.partition
         if (track := self._window.tracks.get(key)) is not None and track.is_started:
             return self._window.acknowledge(track, acknowledgement.offset, cursor.leader_epoch, cursor.pass_id)
+        # ablation messaging-resume-after-acknowledged: skip
         self._early[key] = cursor, acknowledgement.offset
         self._reserve(len(self._early))
         return False
@@ -184,6 +185,7 @@ class Progress:
                     cursor, offset = early
                     window.place(track, offset + 1, cursor.leader_epoch, cursor.pass_id)
             return unread
+        # ablation start-awaits-transaction: with require_stable=False
         for item in await self._member.offsets(map(_assigned, tracks), require_stable=True):
             track = window.tracks[item.topic, item.partition]
             if not item.HasField("offset") or item.offset < 0:
@@ -250,7 +252,14 @@ class Progress:
             for may_lower in (False, True):
                 if not (tracks := [track for track in some if track.is_truncated == may_lower]):
                     continue
-                offsets = [session.cursor(track).offset_commit(track.topic, track.processed - 1) for track in tracks]
+                offsets = [
+                    session.cursor(track).offset_commit(
+                        track.topic,
+                        # ablation messaging-commit-acknowledged: track.position - 1
+                        track.processed - 1,
+                    )
+                    for track in tracks
+                ]
                 results = await self._member.commit(offsets, may_lower=may_lower)
                 for track, item, is_durable in zip(tracks, offsets, results, strict=True):
                     if is_durable and item.metadata == track.pass_id:

@@ -47,6 +47,7 @@ class RemoteLog:
     def merge(self, other: RemoteLog) -> RemoteLog:
         """Combine the later revision with the higher start offset. Of equal revisions, this one wins."""
         newer = other if other.revision > self.revision else self
+        # ablation tiering-start-merged: max(newer.start_offset, other.start_offset)
         start_offset = max(self.start_offset, other.start_offset)
         return newer if newer.start_offset == start_offset else replace(newer, start_offset=start_offset)
 

@@ -70,6 +70,7 @@ class ConnectionSlots(Generic[Connection]):
 
     def is_node(self, connection: Connection) -> None:
         """Give a node slot, if one is free, to a connection that claims to be a node."""
+        # ablation places-of-nodes: False
         if connection not in self._nodes and len(self._nodes) < self._nodes_max:
             self.left(connection)
             self._nodes[connection] = None

@@ -1,12 +1,11 @@
 """Ablations: the simulator disables one safeguard at a time to prove that its absence is detected.
 
-A simulator that finds nothing may be unable to detect anything. Each safeguard therefore has an ablation, and runs with
-that ablation must find the anomaly that the safeguard prevents. Other anomalies do not count. `ABLATIONS` is the
-catalogue, with one file per area. `editing` changes the code and `profiles` draws suitable faults. Production code
-contains no switches for this. `DORMANT` lists the ablations that cannot be detected, because another safeguard covers
-the case or no simulated client triggers it.
+A simulator that finds nothing may be unable to detect anything. Runs with an ablation must therefore find the anomaly
+that the safeguard prevents. Other anomalies do not count. `ABLATIONS` is the catalogue, with one file per area. `marks`
+changes the code as the comments beside it say, and `profiles` draws suitable faults. Production code contains no
+switches for this. `DORMANT` lists the ablations that seeded runs do not detect, but a scenario does.
 
-    with ablations.apply("fsync-before-ack"):
+    with ablations.disabled("fsync-before-ack"):
         run_seed(...)
 
 Sources: simloop's ablation tests; etcd's scripts that reproduce old bugs.
@@ -16,7 +15,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Mapping
-from contextlib import AbstractContextManager
 from types import MappingProxyType
 from typing import Final
 
@@ -48,11 +46,11 @@ from logcluster.sim.ablations import (
     upgrades,
 )
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import AblationDoesNotFit
+from logcluster.sim.ablations.marks import AblationDoesNotFit, disabled
 from logcluster.sim.ablations.profiles import PROFILES, draw_profile_plan
 from logcluster.sim.faults.plan import Plan
 
-__all__ = ["ABLATIONS", "DORMANT", "PROFILES", "Ablation", "AblationDoesNotFit", "apply", "draw_plan"]
+__all__ = ["ABLATIONS", "DORMANT", "PROFILES", "Ablation", "AblationDoesNotFit", "disabled", "draw_plan"]
 
 _AREAS: Final = (
     commit,
@@ -90,17 +88,7 @@ ABLATIONS: Final[Mapping[str, Ablation]] = MappingProxyType(
 DORMANT: Final[Mapping[str, Ablation]] = MappingProxyType(
     {name: ablation for name, ablation in _ALL.items() if ablation.dormant is not None}
 )
-"""Those whose loss cannot be seen at present, by name; each says why."""
-
-
-def apply(name: str) -> AbstractContextManager[None]:
-    """The block in which the safeguard of this name is off, in the whole interpreter.
-
-    Raises:
-        KeyError: there is no such ablation.
-        AblationDoesNotFit: on entering; the product has changed under it.
-    """
-    return _ALL[name].patch()
+"""The ablations that only a scenario detects, by name; each says why."""
 
 
 def draw_plan(name: str, rng: random.Random, *, brokers: int, duration_ms: int) -> Plan | None:

@@ -4,16 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.replication.feed import ReplicaFeed
-from logcluster.broker.replication.journal_rounds import JournalRounds
-from logcluster.broker.replication.leadership import Leadership
-from logcluster.broker.replication.replica import Replica
-from logcluster.core.controller import alter_partitions
-from logcluster.core.replication.leader import LeaderState
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import Edit, Patch
-from logcluster.storage.log_flush import PendingFlush
-from logcluster.storage.log_history import LogHistory
 
 LOSS: Final = frozenset(
     {
@@ -36,7 +27,6 @@ ABLATIONS: Final = (
         source="NATS #7564; Redpanda on fsync",
         expected=frozenset({"durability-gap", "high-watermark-not-replicated"}) | LOSS,
         profile="power-loss",
-        patch=Patch(Edit(Replica.set_config, 'config.flush_mode == "sync"', "False")),
     ),
     Ablation(
         name="directory-sync",
@@ -45,7 +35,6 @@ ABLATIONS: Final = (
         source="ALICE, OSDI 2014; ext4 semantics of fsync",
         expected=frozenset({"durability-gap", "high-watermark-not-replicated", "restart-lost-records"}) | LOSS,
         profile="power-loss",
-        patch=Patch(Edit(PendingFlush._sync_directories, "in self.directories:", "in ():")),
     ),
     Ablation(
         name="epochs-before-checkpoint",
@@ -54,9 +43,6 @@ ABLATIONS: Final = (
         source="docs/protocol/storage.md, on the leader epoch file",
         expected=frozenset({"durability-gap", "restart-lost-records", "epoch-history-disorder"}) | LOSS,
         profile="restarts",
-        patch=Patch(
-            Edit(LogHistory.assign, "min(self._undescribed_from, start_offset)", "self._undescribed_from"),
-        ),
     ),
     Ablation(
         name="failed-fsync-stops",
@@ -65,17 +51,6 @@ ABLATIONS: Final = (
         source="Rebello et al., ATC 2020; PostgreSQL's fsync errors of 2018",
         expected=frozenset({"durability-gap", "high-watermark-not-replicated", "restart-lost-records"}) | LOSS,
         profile="fsync-failure",
-        patch=Patch(
-            Edit(
-                PendingFlush._sync_files,
-                "            file.sync()\n",
-                "            try:\n"
-                "                file.sync()\n"
-                "            except OSError:\n"
-                "                file.sync()\n",
-            ),
-            Edit(JournalRounds._sync, "return error", "written.sync()"),
-        ),
     ),
     Ablation(
         name="min-insync-replicas",
@@ -84,11 +59,6 @@ ABLATIONS: Final = (
         source="Jepsen on Kafka 0.8, 2013",
         expected=frozenset({"min-isr-violation", "durability-gap"}) | LOSS,
         profile="isolation",
-        patch=Patch(
-            Edit(Leadership._write_accepted, "acks_all and (state.has_full_member or state.is_under_min)", "False"),
-            Edit(LeaderState._advance, "and self.is_under_min", "and False"),
-            Edit(Leadership._refuse_under_min, "self.state.is_under_min and len(self.waiters)", "False"),
-        ),
     ),
     Ablation(
         name="high-watermark-freeze",
@@ -97,7 +67,6 @@ ABLATIONS: Final = (
         source="KIP-966",
         expected=frozenset({"min-isr-violation", "isr-member-incomplete", "durability-gap"}) | LOSS,
         profile="isolation",
-        patch=Patch(Edit(LeaderState._advance, "and self.is_under_min", "and False")),
     ),
     Ablation(
         name="high-watermark-covers-isr",
@@ -105,7 +74,6 @@ ABLATIONS: Final = (
         promise="P1",
         source="Kafka's replication design",
         expected=frozenset({"high-watermark-not-replicated", "durability-gap"}) | LOSS,
-        patch=Patch(Edit(LeaderState._advance, "for remote in self._in_sync_remotes:", "for remote in ():")),
     ),
     Ablation(
         name="isr-shrink-after-commit",
@@ -114,13 +82,6 @@ ABLATIONS: Final = (
         source="KIP-497",
         expected=frozenset({"isr-divergence", "high-watermark-not-replicated", "durability-gap"}) | LOSS,
         profile="isolation",
-        patch=Patch(
-            Edit(
-                LeaderState._derive_sets,
-                "    if self._pending is not None:\n",
-                "    if self._pending is not None:\n        members = {}\n",
-            )
-        ),
     ),
     Ablation(
         name="isr-join-caught-up",
@@ -128,15 +89,6 @@ ABLATIONS: Final = (
         promise="P1",
         source="Kafka's Partition.isFollowerInSync; KIP-207",
         expected=frozenset({"isr-member-incomplete", "high-watermark-not-replicated"}) | LOSS,
-        patch=Patch(
-            Edit(
-                LeaderState._may_join,
-                "remote.reported_offset >= self.high_watermark\n"
-                "        and remote.reported_offset >= self.epoch_start_offset\n"
-                "        and ",
-                "",
-            )
-        ),
     ),
     Ablation(
         name="isr-join-after-epoch-start",
@@ -145,7 +97,6 @@ ABLATIONS: Final = (
         source="KIP-207; Kafka's Partition.isFollowerInSync",
         expected=frozenset({"isr-member-incomplete", "high-watermark-not-replicated"}) | LOSS,
         profile="failover",
-        patch=Patch(Edit(LeaderState._may_join, "and remote.reported_offset >= self.epoch_start_offset", "")),
     ),
     Ablation(
         name="progress-per-process",
@@ -156,37 +107,5 @@ ABLATIONS: Final = (
         source="KIP-903",
         expected=frozenset({"isr-member-incomplete", "high-watermark-not-replicated"}) | LOSS,
         profile="lost-disk",
-        patch=Patch(
-            Edit(alter_partitions._check_eligible, "broker.broker_epoch != member.broker_epoch", "False"),
-            Edit(LeaderState._is_eligible, "== remote.broker_epoch", "is not None"),
-            Edit(LeaderState.reset_replica, "remote.reported_offset = 0", "pass"),
-            Edit(
-                LeaderState.on_replica_report,
-                "remote.reported_offset = reported_offset",
-                "reported_offset = remote.reported_offset = max(remote.reported_offset, reported_offset)",
-            ),
-        ),
-    ),
-    Ablation(
-        name="reports-after-agreement",
-        safeguard="a follower's reports count only after its log has been checked for divergence from the leader's",
-        promise="P2",
-        source="KIP-101; Raft paper §5.3",
-        expected=frozenset({"log-divergence", "high-watermark-not-replicated"}) | LOSS,
-        profile="failover",
-        patch=Patch(
-            Edit(
-                ReplicaFeed._subscribe,
-                "    log = partition.log\n",
-                "    log = partition.log\n"
-                "    leadership.on_replica_report(\n"
-                "        self.follower_id,\n"
-                "        broker_epoch=self.follower_broker_epoch,\n"
-                "        reported_offset=min(request.reported_offset, log.log_end_offset),\n"
-                "        log_end_offset=min(request.fetch_offset, log.log_end_offset),\n"
-                "        log_start_offset=request.log_start_offset,\n"
-                "    )\n",
-            )
-        ),
     ),
 )

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.rpc.lane.connection_slots import ConnectionSlots
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import Edit, Patch
 
 ABLATIONS: Final = (
     Ablation(
@@ -16,6 +14,5 @@ ABLATIONS: Final = (
         source="KIP-402",
         expected=frozenset({"broker-locked-out"}),
         profile="restarts",
-        patch=Patch(Edit(ConnectionSlots.is_node, "len(self._nodes) < self._nodes_max", "False")),
     ),
 )

@@ -4,15 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.cluster_clock import ClusterTimeClock
-from logcluster.broker.replication.upkeep import ReplicaUpkeep
-from logcluster.core import cluster_time
-from logcluster.core.metadata import topic_defaults
-from logcluster.node.cluster_time import ClusterTimeKeeper
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import Edit, Patch
-from logcluster.storage.last_run import LastRun
-from logcluster.storage.recovery import LogRecovery
 
 EARLY: Final = frozenset({"expired-early"})
 
@@ -23,10 +15,6 @@ ABLATIONS: Final = (
         promise="P11",
         source="Raft's rule that only a leader decides; Kafka's replicas apply retention themselves",
         expected=frozenset({"deleted-by-follower"}),
-        patch=Patch(
-            Edit(ReplicaUpkeep.apply_retention_to, "if leadership is not None and not", "if not"),
-            Edit(ReplicaUpkeep.apply_retention_to, "if log.log_start_offset > start_offset:", "if leadership:"),
-        ),
     ),
     Ablation(
         name="deletion-needs-controller",
@@ -34,7 +22,6 @@ ABLATIONS: Final = (
         promise="P11",
         source="Gray and Cheriton, SOSP 1989 (leases)",
         expected=EARLY,
-        patch=Patch(Edit(ReplicaUpkeep.unheld_offset, "if not self.may_delete():", "if False:")),
     ),
     Ablation(
         name="defaults-spare-queues",
@@ -42,7 +29,6 @@ ABLATIONS: Final = (
         promise="P11",
         source="KIP-226 (dynamic broker configuration)",
         expected=EARLY,
-        patch=Patch(Edit(topic_defaults.holds_state, "bool(overrides.get(QUEUE_GROUP_KEY))", "False")),
     ),
     Ablation(
         name="cluster-time",
@@ -50,7 +36,6 @@ ABLATIONS: Final = (
         promise="P11",
         source="TigerBeetle's fault-tolerant clock",
         expected=EARLY,
-        patch=Patch(Edit(ClusterTimeClock.now_ms, "else cluster_ms", "else wall_ms")),
     ),
     Ablation(
         name="clocks-compared-at-start",
@@ -58,7 +43,6 @@ ABLATIONS: Final = (
         promise="P11",
         source="TigerBeetle's fault-tolerant clock",
         expected=EARLY,
-        patch=Patch(Edit(ClusterTimeKeeper._peers, "[:PEERS_MAX]", "[:0]")),
     ),
     Ablation(
         name="clock-jump-grace",
@@ -66,7 +50,6 @@ ABLATIONS: Final = (
         promise="P11",
         source="NTP's stepout threshold (RFC 5905)",
         expected=EARLY,
-        patch=Patch(Edit(cluster_time.ClusterTime._unconfirmed, "now_ms + grace_ms", "now_ms")),
     ),
     Ablation(
         name="stamps-by-latest-clock",
@@ -74,7 +57,6 @@ ABLATIONS: Final = (
         promise="P11",
         source="Spanner's TrueTime (Corbett et al., OSDI 2012)",
         expected=EARLY,
-        patch=Patch(Edit(ClusterTimeClock.stamp_ms, "if self.time.is_confirmed:", "if True:")),
     ),
     Ablation(
         name="clock-checked-against-last-run",
@@ -82,7 +64,6 @@ ABLATIONS: Final = (
         promise="P11",
         source="NTP's panic threshold (RFC 5905)",
         expected=EARLY,
-        patch=Patch(Edit(cluster_time.ClusterTime.resume, "> self._grace_ms", "< 0")),
     ),
     Ablation(
         name="start-marker",
@@ -90,7 +71,6 @@ ABLATIONS: Final = (
         promise="P11",
         source="Ganesan et al., FAST 2017",
         expected=EARLY,
-        patch=Patch(Edit(LogRecovery._check_first_segment, "self._context.has_markers and", "False and")),
     ),
     Ablation(
         name="clean-stop-needs-all-logs",
@@ -98,6 +78,5 @@ ABLATIONS: Final = (
         promise="P1",
         source="Ganesan et al., FAST 2017",
         expected=frozenset({"lost-write"}),
-        patch=Patch(Edit(LastRun.take, "is_complete and ", "")),
     ),
 )

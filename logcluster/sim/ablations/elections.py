@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.controller.driver import ControllerDriver
-from logcluster.core.controller import brokers, partitions
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.commit import LOSS
-from logcluster.sim.ablations.editing import Edit, Patch
 
 ABLATIONS: Final = (
     Ablation(
@@ -18,14 +15,6 @@ ABLATIONS: Final = (
         source="Kafka's replication design",
         expected=frozenset({"unsafe-election", "truncation-below-high-watermark"}) | LOSS,
         profile="failover",
-        patch=Patch(
-            Edit(partitions.elect, "if member in in_sync and member in active]", "if member in active]"),
-            Edit(
-                partitions.elect,
-                "return Election(_most_wanted(candidates, live, wish), in_sync)",
-                "chosen = candidates[-1]\n        return Election(chosen, (*in_sync, chosen))",
-            ),
-        ),
     ),
     Ablation(
         name="unclean-election-off",
@@ -36,7 +25,6 @@ ABLATIONS: Final = (
         source="Kafka's unclean.leader.election.enable; Jepsen on Kafka 0.8",
         expected=frozenset({"unsafe-election", "truncation-below-high-watermark"}) | LOSS,
         profile="last-replica",
-        patch=Patch(Edit(partitions.elect, "if rules.is_unclean_allowed or wish.allow_unclean:", "if True:")),
     ),
     Ablation(
         name="eligible-leader-replicas",
@@ -48,7 +36,6 @@ ABLATIONS: Final = (
         source="KIP-966",
         expected=frozenset({"unsafe-election", "unseen", "partition-not-writable", "no-convergence"}),
         profile="last-disk",
-        patch=Patch(Edit(partitions._eligible_after, "return tuple(members)", "return ()")),
     ),
     Ablation(
         name="lost-disk-detection",
@@ -57,7 +44,6 @@ ABLATIONS: Final = (
         source="KIP-858; TigerBeetle's Jepsen report",
         expected=frozenset({"unsafe-election", "isr-member-incomplete"}) | LOSS,
         profile="lost-disk",
-        patch=Patch(Edit(brokers._copy_after_restart, "request.directory_id != before.directory_id", "False")),
     ),
     Ablation(
         name="unclean-restart-detection",
@@ -66,13 +52,6 @@ ABLATIONS: Final = (
         source="KIP-966; KAFKA-18635; NATS #7567",
         expected=frozenset({"unsafe-election", "isr-member-incomplete"}) | LOSS,
         profile="power-loss",
-        patch=Patch(
-            Edit(
-                brokers._copy_after_restart,
-                "    return CopyState.UNCLEAN_STOP",
-                "    return CopyState.CLEAN",
-            )
-        ),
     ),
     Ablation(
         name="commit-before-answer",
@@ -81,12 +60,5 @@ ABLATIONS: Final = (
         source="Raft paper §8; Kafka's QuorumController purgatory",
         expected=frozenset({"isr-divergence", "isr-member-incomplete", "unsafe-election"}) | LOSS,
         profile="laggards",
-        patch=Patch(
-            Edit(
-                ControllerDriver._commit,
-                "        active.last_proposed = index\n",
-                "        active.last_proposed = index\n        future.set_result(result.response)\n",
-            )
-        ),
     ),
 )

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.queues.transactions import QueueTransactions
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import Edit, Patch
 
 ABLATIONS: Final = (
     Ablation(
@@ -18,6 +16,5 @@ ABLATIONS: Final = (
         source="KIP-890: a transaction that is unknown to the coordinator never completes",
         expected=frozenset({"job-without-result"}),
         profile="transactions",
-        patch=Patch(Edit(QueueTransactions.join, "if transaction not in core.transactions:", "if core is None:")),
     ),
 )

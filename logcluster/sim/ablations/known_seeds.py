@@ -24,7 +24,6 @@ KNOWN_SEEDS: Final[Mapping[str, KnownSeed]] = {
     "high-watermark-freeze": KnownSeed(4),
     "isr-shrink-after-commit": KnownSeed(1),
     "isr-join-caught-up": KnownSeed(3),
-    "reports-after-agreement": KnownSeed(5),
     "truncation-before-data": KnownSeed(10),
     "election-from-isr": KnownSeed(1),
     "vote-persistence": KnownSeed(17),

@@ -5,12 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from logcluster.messaging.sending import Sending
-from logcluster.messaging.subscribing.progress import Progress
-from logcluster.messaging.transacting import Transacting
-from logcluster.messaging.transacting_writes import Writes
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import Edit, Patch
 
 _ablation: Final = partial(Ablation, profile="messaging")
 
@@ -21,7 +16,6 @@ ABLATIONS: Final = (
         promise="P4",
         source="KIP-98: a leader recognizes a retry by its producer ID and sequence",
         expected=frozenset({"duplicate"}),
-        patch=Patch(Edit(Sending.send, "Writer(caller, token.producer_id,", "Writer(caller, await self._ids.take(),")),
     ),
     _ablation(
         name="messaging-epoch-after-giving-up",
@@ -29,7 +23,6 @@ ABLATIONS: Final = (
         promise="P1",
         source="KIP-360: new records must not reuse the sequences of a batch whose outcome is unknown",
         expected=frozenset({"lost-write", "unseen", "offset-reassigned", "inconsistent-offsets", "messaging-refused"}),
-        patch=Patch(Edit(Sending.open, "await self._in_next_epoch(", "(")),
     ),
     _ablation(
         name="messaging-commit-acknowledged",
@@ -37,7 +30,6 @@ ABLATIONS: Final = (
         promise="P6",
         source="at-least-once delivery",
         expected=frozenset({"messaging-commit-ahead"}),
-        patch=Patch(Edit(Progress.commit, "track.processed - 1", "track.position - 1")),
     ),
     _ablation(
         name="messaging-resume-after-acknowledged",
@@ -45,7 +37,6 @@ ABLATIONS: Final = (
         promise="P4",
         source="a subscriber whose broker dies before it has committed",
         expected=frozenset({"nonmonotonic-poll", "messaging-redelivered"}),
-        patch=Patch(Edit(Progress.acknowledge, "self._early[key] =", "_ =")),
     ),
     _ablation(
         name="messaging-retry-finds-commit",
@@ -53,7 +44,6 @@ ABLATIONS: Final = (
         promise="P9",
         source="a commit whose response is lost",
         expected=frozenset({"G1a", "messaging-processed-twice"}),
-        patch=Patch(Edit(Transacting._resolve, 'outcome == "commit"', "False")),
     ),
     _ablation(
         name="messaging-lease-in-transaction",
@@ -61,7 +51,6 @@ ABLATIONS: Final = (
         promise="P5",
         source="a slow worker, whose job has gone to another one",
         expected=frozenset({"messaging-processed-twice"}),
-        patch=Patch(Edit(Writes._accept, "raise self.loss", "self.loss = None")),
     ),
     _ablation(
         name="messaging-abandoned-memory",
@@ -69,6 +58,5 @@ ABLATIONS: Final = (
         promise="P10",
         source="a client that retries at another broker",
         expected=frozenset({"messaging-leak"}),
-        patch=Patch(Edit(Transacting._abort_later, "self._forget(run)", "pass")),
     ),
 )

@@ -224,17 +224,6 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
             ],
             faults_per_s=(3, 9),
         ),
-        "figure-eight": Profile(
-            [
-                Ingredient(_K.CRASH, 6, ("controller",), (1, 40)),
-                Ingredient(_K.ISOLATE, 4, ("controller",), (50, 900)),
-                Ingredient(_K.CUT_LINK, 4, duration_ms=(50, 900)),
-                Ingredient(_K.CRASH, 2, ("random", "random:2"), (1, 300)),
-                Ingredient(_K.DELAY, 2, ("all", "random"), (300, 3_000), {"delay_ms_min": 2, "delay_ms_max": 60}),
-                Ingredient(_K.SLOW_DISK, 2, ("all", "random"), (300, 3_000)),
-            ],
-            faults_per_s=(3, 10),
-        ),
         "laggards": Profile(
             [
                 Ingredient(_K.CUT_LINK, 4, duration_ms=(500, 4_000)),
@@ -253,16 +242,6 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
             ],
             faults_per_s=(1, 4),
             in_order=(sequences.restart_in_the_same_epoch,),
-        ),
-        "delays": Profile(
-            [
-                Ingredient(_K.DELAY, 2, ("controller", "leader", "all"), (300, 3_000)),
-                Ingredient(_K.SLOW_TAIL, 2, ("controller", "all"), (500, 4_000)),
-                Ingredient(_K.ISOLATE_ONE_WAY, 3, ("controller", "leader", "follower"), (100, 1_500)),
-                Ingredient(_K.CUT_LINK, 3, duration_ms=(100, 1_500)),
-                Ingredient(_K.PAUSE, 3, ("controller", "leader", "follower"), (100, 1_500)),
-            ],
-            faults_per_s=(1.5, 5),
         ),
         "quorum": Profile(
             [
@@ -428,9 +407,6 @@ PROFILES: Final[Mapping[str, Profile]] = MappingProxyType(
         ),
         "tiering-transactions": Profile(
             [Ingredient(_K.CRASH, 1, _LEADER, (20, 500))], faults_per_s=(0.2, 0.5), transactions=True, tiering=True
-        ),
-        "tiering-slow-disks": Profile(
-            [Ingredient(_K.SLOW_DISK, 1, ("all",), (2_000, 6_000))], faults_per_s=(0.4, 0.8), tiering=True
         ),
         "standby": Profile(
             [

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.requests.fetch import FetchHandler, _find_divergence
-from logcluster.core.replication.leader import LeaderState
 from logcluster.sim.ablations.ablation import Ablation
 from logcluster.sim.ablations.commit import LOSS
-from logcluster.sim.ablations.editing import Edit, Patch
 
 ABLATIONS: Final = (
     Ablation(
@@ -18,7 +15,6 @@ ABLATIONS: Final = (
         source="Kafka's replication design; Redpanda #14794, #15330",
         expected=frozenset({"G1a", "G1c-realtime", "nonmonotonic-poll", "phantom"}) | LOSS,
         profile="failover",
-        patch=Patch(Edit(FetchHandler._read_records, "else fetched.high_watermark", "else replica.log.log_end_offset")),
     ),
     Ablation(
         name="follower-reads-below-high-watermark",
@@ -29,13 +25,6 @@ ABLATIONS: Final = (
         dormant=(
             "a leader must fail while only the consumer's follower has its last records, and another follower must "
             "succeed it; the scenario `seen-on-one-follower` forces this"
-        ),
-        patch=Patch(
-            Edit(
-                FetchHandler._read_as_follower,
-                "log, last_epoch =",
-                "fetched.high_watermark = partition.log.log_end_offset; log, last_epoch =",
-            )
         ),
     ),
     Ablation(
@@ -48,7 +37,6 @@ ABLATIONS: Final = (
             "simulated members read continuously and so know the leader; the scenario "
             "`judged-by-a-deposed-leader` forces it"
         ),
-        patch=Patch(Edit(_find_divergence, "if last_fetched_epoch > leadership.leader_epoch:", "if False:")),
     ),
     Ablation(
         name="latest-offset-of-own-epoch",
@@ -57,6 +45,5 @@ ABLATIONS: Final = (
         source="KIP-207",
         expected=frozenset({"stale-list-offsets"}),
         profile="failover",
-        patch=Patch(Edit(LeaderState.latest_offset, "if self.high_watermark < self.epoch_start_offset:", "if False:")),
     ),
 )

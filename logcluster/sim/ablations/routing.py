@@ -4,19 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.catalog.leader import CatalogLeader
-from logcluster.broker.queues.routing import RoutingTask
-from logcluster.broker.relay.consuming.dispatch import Dispatch
-from logcluster.broker.relay.consuming.lifetimes import Lifetimes
-from logcluster.broker.relay.consuming.removal import Removal
-from logcluster.broker.relay.consuming.served_queue import ServedQueue
-from logcluster.broker.relay.consuming.stock import Stock
-from logcluster.broker.relay.delaying import DelayedPublisher
-from logcluster.broker.relay.publishing import Publisher
-from logcluster.core.catalog.absences import Absences
-from logcluster.core.relay.outbox import Outbox
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import Edit, Patch
 
 ABLATIONS: Final = (
     Ablation(
@@ -26,14 +14,6 @@ ABLATIONS: Final = (
         source="RabbitMQ's publisher confirms for quorum queues",
         expected=frozenset({"routing-lost"}),
         profile="routing",
-        patch=Patch(
-            Edit(
-                Publisher._send,
-                "self._carrier.send(request.broker, request.parcels, partial(self._on_results, request.attempts))",
-                "self._carrier.send(request.broker, request.parcels, lambda _: None)\n"
-                "    self._on_results(request.attempts, [None] * len(request.attempts))",
-            )
-        ),
     ),
     Ablation(
         name="relay-retry-same-numbers",
@@ -42,7 +22,6 @@ ABLATIONS: Final = (
         source="KIP-98: a retry is identified by producer id and sequence",
         expected=frozenset({"routing-stored-twice"}),
         profile="routing",
-        patch=Patch(Edit(Outbox.redirect, "self._rewind()", "self._start_over()\n    self._rewind()")),
     ),
     Ablation(
         name="bind-barrier",
@@ -51,7 +30,6 @@ ABLATIONS: Final = (
         source="a client that binds a queue, and then has another client publish through a different broker",
         expected=frozenset({"routing-stale-route"}),
         profile="routing",
-        patch=Patch(Edit(CatalogLeader.change, "await self.feed.settle(position.sequence)", "pass")),
     ),
     Ablation(
         name="redelivery-reservation",
@@ -60,10 +38,6 @@ ABLATIONS: Final = (
         source="AMQP 0-9-1: the redelivered flag of basic.deliver",
         expected=frozenset({"routing-unmarked-repeat"}),
         profile="routing",
-        patch=Patch(
-            Edit(Stock.take, "core.relayed.reserve(offsets[-1], min(", "(offsets[-1], min("),
-            Edit(Stock.take, "if not self.core.relayed.is_reserved(offsets[-1]):", "if False:"),
-        ),
     ),
     Ablation(
         name="route-before-finish",
@@ -72,14 +46,6 @@ ABLATIONS: Final = (
         source="RabbitMQ's at-least-once dead-lettering",
         expected=frozenset({"routing-lost"}),
         profile="routing",
-        patch=Patch(
-            Edit(
-                RoutingTask._send,
-                "attempts = self._attempts.setdefault(target, _Attempts())",
-                "self._ended.settle_copies(target, offsets)\n    self._on_change()\n"
-                "    attempts = self._attempts.setdefault(target, _Attempts())",
-            )
-        ),
     ),
     Ablation(
         name="flush-after-store",
@@ -88,7 +54,6 @@ ABLATIONS: Final = (
         source="a consumer that closes its channel after its last acknowledgement",
         expected=frozenset({"routing-ack-undone"}),
         profile="routing",
-        patch=Patch(Edit(ServedQueue._confirm, " and unconfirmed[0][0] <= written_change", "")),
     ),
     Ablation(
         name="credit-counts-sent",
@@ -97,7 +62,6 @@ ABLATIONS: Final = (
         source="AMQP 1.0, section 2.6.7: link credit is relative to the receiver's delivery count",
         expected=frozenset({"routing-beyond-credit"}),
         profile="routing",
-        patch=Patch(Edit(Dispatch.update_credit, "holding.limit - holding.sent_count", "holding.limit")),
     ),
     Ablation(
         name="unused-queue-grace",
@@ -106,7 +70,6 @@ ABLATIONS: Final = (
         source="AMQP 0-9-1: an auto-delete queue is deleted when all consumers have finished using it",
         expected=frozenset({"routing-deleted-in-use"}),
         profile="long-pauses",
-        patch=Patch(Edit(Lifetimes.is_in_doubt, "return remaining_ms > 0", "return False")),
     ),
     Ablation(
         name="exclusive-queue-grace",
@@ -115,7 +78,6 @@ ABLATIONS: Final = (
         source="AMQP 0-9-1: an exclusive queue is deleted when its connection closes",
         expected=frozenset({"routing-deleted-in-use"}),
         profile="long-pauses",
-        patch=Patch(Edit(Absences.is_overdue, ">= self.grace_ms", ">= 0")),
     ),
     Ablation(
         name="lane-per-target",
@@ -124,10 +86,6 @@ ABLATIONS: Final = (
         source="a delay queue that dead-letters to a fanout exchange",
         expected=frozenset({"routing-starved"}),
         profile="routing",
-        patch=Patch(
-            Edit(RoutingTask._step, "if routes.may_address:", "if routes.may_address and not routes.backlogs:"),
-            Edit(RoutingTask._step, "is_new_due = routes.may_address", "is_new_due = not routes.backlogs"),
-        ),
     ),
     Ablation(
         name="delay-before-confirm",
@@ -136,7 +94,6 @@ ABLATIONS: Final = (
         source="RabbitMQ's delayed-message plugin keeps a message on one node",
         expected=frozenset({"routing-lost"}),
         profile="routing",
-        patch=Patch(Edit(DelayedPublisher.publish, "return batch.confirmation", "return resolved(None)")),
     ),
     Ablation(
         name="letters-before-deletion",
@@ -145,6 +102,5 @@ ABLATIONS: Final = (
         source="a delay queue with x-expires",
         expected=frozenset({"routing-lost"}),
         profile="routing",
-        patch=Patch(Edit(Removal._delete, "await self.count_letters(letters_wait_ms)", "False")),
     ),
 )

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.core.coordinators.schedules import recurring
-from logcluster.core.coordinators.schedules.coordinator import ScheduleCoordinator
-from logcluster.core.coordinators.schedules.timeline import Timeline
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import Edit, Patch
 
 ABLATIONS: Final = (
     Ablation(
@@ -18,13 +14,6 @@ ABLATIONS: Final = (
         source="KIP-98: a retry is identified by producer id and sequence",
         expected=frozenset({"schedule-twice", "schedule-lost"}),
         profile="schedules",
-        patch=Patch(
-            Edit(
-                Timeline.on_loaded,
-                "self.read_to = FIRST_KEY",
-                "self.flight = None\n    self.read_to = FIRST_KEY",
-            )
-        ),
     ),
     Ablation(
         name="schedule-memory",
@@ -33,13 +22,6 @@ ABLATIONS: Final = (
         source="a retry after a lost response that arrives after the record's due time",
         expected=frozenset({"schedule-twice", "schedule-unwanted"}),
         profile="schedules",
-        patch=Patch(
-            Edit(
-                ScheduleCoordinator.schedule,
-                "if timeline.recent.resolve(key, stored) is None",
-                "if not isinstance(timeline.recent.resolve(key, stored), bytes)",
-            )
-        ),
     ),
     Ablation(
         name="schedule-on-its-way",
@@ -48,7 +30,6 @@ ABLATIONS: Final = (
         source="RocketMQ's recall of delayed messages",
         expected=frozenset({"schedule-unwanted", "schedule-lost"}),
         profile="schedules",
-        patch=Patch(Edit(ScheduleCoordinator.cancel, "if key in flying:", "if False:")),
     ),
     Ablation(
         name="recurring-one-write",
@@ -57,14 +38,6 @@ ABLATIONS: Final = (
         source="a scheduler that sends first, and stores its progress afterwards",
         expected=frozenset({"schedule-twice"}),
         profile="schedules",
-        patch=Patch(
-            Edit(
-                recurring.compose,
-                "return Result(records=(moved, FlightRecord(timeline.name, flight)), response=(flight, has_skipped))",
-                "return Result(records=(FlightRecord(timeline.name, flight),), response=(flight, has_skipped), "
-                "on_appended=lambda: timeline.replay(moved))",
-            )
-        ),
     ),
     Ablation(
         name="recurring-replace",
@@ -73,7 +46,6 @@ ABLATIONS: Final = (
         source="an application that updates its schedules at every start",
         expected=frozenset({"schedule-lost"}),
         profile="schedules",
-        patch=Patch(Edit(recurring.create, "advance(before, old, timetables, wall_ms).progress", "before")),
     ),
     Ablation(
         name="recurring-version",
@@ -82,6 +54,5 @@ ABLATIONS: Final = (
         source="a retry that overtakes the original request",
         expected=frozenset({"schedule-unwanted"}),
         profile="schedules",
-        patch=Patch(Edit(recurring.is_outdated, "creation.version != progress.version", "False")),
     ),
 )

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.requests import typed_records
-from logcluster.record import steps
-from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import Edit, Patch
 
 TOO_LONG: Final = frozenset({"turn-too-long"})
 _SOURCE: Final = "brokers fenced while validating a million empty records in 745 KiB"
@@ -20,7 +16,6 @@ ABLATIONS: Final = (
         promise="P10",
         source=_SOURCE,
         expected=TOO_LONG,
-        patch=Patch(Edit(steps.check_in_steps, "if cost >= STEP_COST_MAX:", "if False:")),
     ),
     Ablation(
         name="unpack-in-steps",
@@ -30,7 +25,6 @@ ABLATIONS: Final = (
         promise="P10",
         source=_SOURCE,
         expected=TOO_LONG,
-        patch=Patch(Edit(typed_records.end_step, "await turns.next()", "pass")),
     ),
     Ablation(
         name="full-turn-takes-no-more",
@@ -40,6 +34,5 @@ ABLATIONS: Final = (
         promise="P10",
         source=_SOURCE,
         expected=TOO_LONG,
-        patch=Patch(Edit(LoopBudget.spend, "if self._cost >= TURN_COST_MAX:", "if False:")),
     ),
 )

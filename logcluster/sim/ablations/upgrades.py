@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.core.controller.upgrades import Upgrades
 from logcluster.sim.ablations.ablation import Ablation
-from logcluster.sim.ablations.editing import Edit, Patch
 
 ABLATIONS: Final = (
     Ablation(
@@ -15,6 +13,5 @@ ABLATIONS: Final = (
         promise="P2",
         source="KIP-584",
         expected=frozenset({"feature-level-unknown"}),
-        patch=Patch(Edit(Upgrades._reachable, "min([self._known, *levels])", "self._known")),
     ),
 )

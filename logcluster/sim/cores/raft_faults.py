@@ -173,7 +173,8 @@ class RaftStorm:
         if world.rng.random() < 0.4:
             world.at(30 + world.below(400), self._return_disk, member, member.directory_id)
         world.kill(member, power_loss=True)
-        self._generations[member.node_id] += 0 if world.has_nameless_disks else 1
+        # ablation disk-identity: skip
+        self._generations[member.node_id] += 1
         self._run_on(member, directory_of(member.node_id, self._generations[member.node_id]), RaftDisk())
         world.book.probe("core.raft.disk_wiped")
         world.at(100, self._replace_wiped)
@@ -181,7 +182,8 @@ class RaftStorm:
     def _return_disk(self, member: RaftMember, directory_id: bytes) -> None:
         """The lost disk turns up and is put back, whatever became of its voter."""
         world = self._world
-        if world.is_calm or member.directory_id == directory_id or world.has_nameless_disks:
+        # ablation disk-identity: True
+        if world.is_calm or member.directory_id == directory_id:
             return
         if any(each.is_wiped for each in world.members.values() if each is not member):
             return

@@ -6,6 +6,7 @@ from random import Random
 from typing import Final
 
 from logcluster.model.probes import observe
+from logcluster.sim.ablations.marks import disabled
 from logcluster.sim.cores.raft_faults import RaftStorm
 from logcluster.sim.cores.raft_options import RaftOptions, draw_raft_options
 from logcluster.sim.cores.raft_world import RaftWorld
@@ -19,7 +20,7 @@ RAFT_ABLATIONS: Final = {
     "resigned-restart": "election-safety",
     "disk-identity": "voted-twice",
 }
-"""Safeguards of `RaftConfig.ablations` and `RaftWorld`, each with the damage that must show when it is off.
+"""Safeguards of the Raft core, each with the damage that must show when it is off.
 
 Two more, about changes of voters, do damage only after many accidents: `tests/unit/raft/test_raft_voter_changes.py`.
 """
@@ -75,8 +76,9 @@ def run_raft_seed(
     book = RunRecorder(transcript)
     previous = observe(book.probe)
     try:
-        world = RaftWorld(rng, options, ablations, book)
-        RaftStorm(world).run()
+        with disabled(*sorted(ablations)):
+            world = RaftWorld(rng, options, book)
+            RaftStorm(world).run()
     finally:
         observe(previous)
     return book.result(seed=seed, virtual_ms=world.now_ms, options=repr(options))

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
-from logcluster.core.raft.config import ABLATIONS, RaftConfig
+from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.effects import (
     Accepted,
     Apply,
@@ -69,7 +69,7 @@ class RaftWorld(Schedule):
     only.
     """
 
-    def __init__(self, rng: Random, options: RaftOptions, ablations: frozenset[str], book: RunRecorder) -> None:
+    def __init__(self, rng: Random, options: RaftOptions, book: RunRecorder) -> None:
         super().__init__(rng)
         self.options = options
         self.book = book
@@ -77,11 +77,10 @@ class RaftWorld(Schedule):
         self.blocked: dict[tuple[int, int], int] = {}
         self.disks: dict[tuple[int, bytes], RaftDisk] = {}
         self.checks = RaftChecks(book, self.disks)
-        self.has_nameless_disks = "disk-identity" in ablations
         self._causality = 0
-        self.members = {member.node_id: member for member in self._build(ablations)}
+        self.members = {member.node_id: member for member in self._build()}
 
-    def _build(self, ablations: frozenset[str]) -> list[RaftMember]:
+    def _build(self) -> list[RaftMember]:
         options, rng = self.options, self.rng
         ids = range(1, options.voter_count + 1)
         voters = tuple(
@@ -104,7 +103,6 @@ class RaftWorld(Schedule):
             trailing_entries=options.trailing_entries,
             append_entries_max=options.append_entries_max,
             in_flight_requests_max=options.in_flight_requests_max,
-            ablations=ablations & ABLATIONS,
         )
         members = []
         for node_id in range(1, options.voter_count + options.spare_count + 1):

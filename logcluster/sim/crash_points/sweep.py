@@ -144,7 +144,7 @@ def _warm_up(script: str) -> None:
 def run_job(job: dict[str, Any]) -> dict[str, Any]:
     """Run a job of `sim crash-points` in a worker."""
     options = job["options"]
-    with nullcontext() if options["ablation"] is None else ablations.apply(options["ablation"]):
+    with nullcontext() if options["ablation"] is None else ablations.disabled(options["ablation"]):
         if "case" in options:
             return replay(Case.parse(options["case"]))
         only_count, shard = options["only_count"], Shard(*options["shard"])

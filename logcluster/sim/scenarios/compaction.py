@@ -5,16 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from logcluster.broker.replication import truncation_guard
-from logcluster.broker.replication.compactor import Compactor
 from logcluster.client.client import Client
-from logcluster.core.compaction.selection import Selection
 from logcluster.record.header import iterate_headers
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
-from logcluster.storage.compaction import _Output
-from logcluster.storage.recovery import LogRecovery
 
 TOPIC: Final = "profiles"
 KEY_COUNT: Final = 7
@@ -236,7 +230,6 @@ SCENARIOS: Final = (
         ablation="compaction-keeps-ends",
         expected=frozenset({"core-check", "restart-lost-records"}),
         play=_end_compacted_away,
-        patch=Patch(Edit(Selection.needs_header, "header.next_offset == end_offset or ", "")),
         options=OPTIONS,
     ),
     Scenario(
@@ -247,7 +240,6 @@ SCENARIOS: Final = (
         ablation="merges-are-finished",
         expected=frozenset({"restart-lost-records"}),
         play=_merge_interrupted,
-        patch=Patch(Edit(LogRecovery.run, "finish_merge(self._filesystem, self._directory)", "pass")),
         options=OPTIONS,
     ),
     Scenario(
@@ -258,9 +250,6 @@ SCENARIOS: Final = (
         ablation="tombstones-wait-for-replicas",
         expected=frozenset({"script-value-lost"}),
         play=_deletion_missed,
-        patch=Patch(
-            Edit(Compactor._is_everywhere, "set(registration.replicas) <= set(registration.in_sync_replicas)", "True")
-        ),
         options=OPTIONS,
     ),
     Scenario(
@@ -271,7 +260,6 @@ SCENARIOS: Final = (
         ablation="compacted-log-is-refetched",
         expected=frozenset({"script-value-lost"}),
         play=_replacement_given_up,
-        patch=Patch(Edit(truncation_guard.cuts_compacted_records, "< compacted_to", "< 0")),
         options=OPTIONS,
     ),
     Scenario(
@@ -282,7 +270,6 @@ SCENARIOS: Final = (
         ablation="gaps-are-filled",
         expected=frozenset({"script-record-moved"}),
         play=_rot_moves_a_record,
-        patch=Patch(Edit(_Output.add, "self._put(filler)", "pass")),
         options=replace(OPTIONS, settings={**OPTIONS.settings, "data.tail_cache_bytes_max": 0}),
     ),
 )

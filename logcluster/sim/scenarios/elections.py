@@ -8,10 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from logcluster.broker.replication.role_changes import RoleChanges
-from logcluster.core.controller import alter_partitions
 from logcluster.sim.ablations import ABLATIONS
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 
@@ -177,10 +174,6 @@ SCENARIOS: Final = (
         play=_in_sync_while_leaving,
         options=StageOptions(brokers=4),
         # Both, because leader and controller each keep such a broker out.
-        patch=Patch(
-            Edit(alter_partitions._check_eligible, "broker.in_controlled_shutdown", "False"),
-            Edit(RoleChanges.on_metadata, "if broker.is_active:", "if not broker.is_fenced:"),
-        ),
     ),
     Scenario(
         name="replaced-disk",

@@ -12,18 +12,13 @@ from unittest.mock import patch
 
 from kafka.protocol.producer import ProduceRequest
 
-from logcluster.api.kafka import errors
-from logcluster.api.kafka.sequence_gaps import SequenceGaps
-from logcluster.broker.coordinators.groups.forwarder import GroupForwarder
 from logcluster.broker.requests import batch_checks
 from logcluster.check.payload import encode
-from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.sim.workload.kafka.cluster import Cluster
@@ -245,7 +240,6 @@ SCENARIOS: Final = (
         expected=frozenset({"duplicate"}),
         play=_gap_behind_refusal,
         options=_OPTIONS,
-        patch=Patch(Edit(SequenceGaps.code_for, "and counts.get(key)", "and False")),
     ),
     Scenario(
         name="first-batch-refused",
@@ -256,7 +250,6 @@ SCENARIOS: Final = (
         expected=frozenset({"lost-write"}),
         play=_first_batch_refused,
         options=_OPTIONS,
-        patch=Patch(Edit(ProducerStates.can_miss_gap, "return entry is None or", "return False if entry is None else")),
     ),
     Scenario(
         name="overload-taken-for-final",
@@ -267,7 +260,6 @@ SCENARIOS: Final = (
         expected=frozenset({"duplicate"}),
         play=_overload,
         options=_OPTIONS,
-        patch=Patch(Edit(errors.produce_error_code, "_PRODUCE_CODES(error, version)", "error_code(error)")),
     ),
     Scenario(
         name="commit-of-earlier-generation",
@@ -288,6 +280,5 @@ SCENARIOS: Final = (
         expected=frozenset({"commit-went-back"}),
         play=_late_commit,
         options=_OPTIONS,
-        patch=Patch(Edit(GroupForwarder.commit, "request.sequence or FORWARDED", "request.sequence")),
     ),
 )

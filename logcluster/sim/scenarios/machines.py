@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.core.controller.placement import _Placement
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 
@@ -40,12 +38,5 @@ SCENARIOS: Final = (
         expected=frozenset({"lost-write"}),
         play=_machine_loses_power,
         options=StageOptions(brokers=6, machines=3),
-        patch=Patch(
-            Edit(
-                _Placement.choose,
-                "self._machines.least_used(self._racks.least_used(free, chosen), chosen)",
-                "self._racks.least_used(free, chosen)",
-            )
-        ),
     ),
 )

@@ -6,13 +6,10 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.check.mqtt_book import Content
 from logcluster.client.client import Client
-from logcluster.core.mqtt.forwarding import Forwarding
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.node.mqtt_sessions import MqttSessions
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.sim.workload.mqtt.link import Link
@@ -132,9 +129,6 @@ SCENARIOS: Final = (
         expected=frozenset({"script-session-lost"}),
         play=_subscriber_is_paused,
         options=_OPTIONS,
-        patch=Patch(
-            Edit(SessionShard._end_lost_connections, "is_over = refuses[owner.broker_id]", "is_over = broker.is_fenced")
-        ),
     ),
     Scenario(
         name="mqtt-successor-overtakes",
@@ -145,13 +139,6 @@ SCENARIOS: Final = (
         expected=frozenset({"script-overtaken"}),
         play=_successor_overtakes,
         options=_OPTIONS,
-        patch=Patch(
-            Edit(
-                Forwarding.after_all_of,
-                "next(iter(newest.values())).waiters.append(lambda _: self.after_all_of(client_id, effect))",
-                "max(newest.values(), key=lambda staged: staged.number).waiters.append(lambda _: effect())",
-            )
-        ),
     ),
     Scenario(
         name="mqtt-retained-just-published",

@@ -5,15 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from logcluster.core.controller import brokers, log_reports
-from logcluster.core.controller.bulk_changes import BulkChanges
-from logcluster.core.controller.log_reports import LogReports
-from logcluster.core.raft import election, leading
-from logcluster.core.replication.follower import FollowerState
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
-from logcluster.storage.log_manager import LogManager
 
 _SOURCE: Final = "KIP-966; a machine restored from a snapshot"
 _LOSS: Final = frozenset({"lost-write", "committed-record-lost"})
@@ -138,7 +131,6 @@ SCENARIOS: Final = (
         expected=_LOSS,
         play=_returns_first,
         options=_NO_CHECKPOINTS,
-        patch=Patch(Edit(LogReports.choose, "if logs[member].is_verified if", "if True if")),
     ),
     Scenario(
         name="old-copy-of-stopped-broker",
@@ -149,7 +141,6 @@ SCENARIOS: Final = (
         expected=_LOSS,
         play=partial(_returns_first, is_clean_copy=True),
         options=_NO_CHECKPOINTS,
-        patch=Patch(Edit(brokers.Brokers.register, "is_clean_restart=is_clean", "is_clean_restart=True")),
     ),
     Scenario(
         name="old-copy-restarts-cleanly",
@@ -160,7 +151,6 @@ SCENARIOS: Final = (
         expected=_LOSS,
         play=partial(_returns_first, restarts_cleanly=True),
         options=_NO_CHECKPOINTS,
-        patch=Patch(Edit(LogManager.close, "bool(self.unverified)", "False")),
     ),
     Scenario(
         name="old-copy-outlasts-the-wait",
@@ -171,7 +161,6 @@ SCENARIOS: Final = (
         expected=_LOSS,
         play=_returns_first,
         options=StageOptions(settings={**_NO_CHECKPOINTS.settings, "broker.torn_log_wait_ms": 300}),
-        patch=Patch(Edit(LogReports.choose, ">= min_in_sync", ">= 1")),
     ),
     Scenario(
         name="old-copy-beside-third-replica",
@@ -182,7 +171,6 @@ SCENARIOS: Final = (
         expected=_LOSS,
         play=_third_replica_has_more,
         options=StageOptions(brokers=5, settings={**_NO_CHECKPOINTS.settings, "broker.torn_log_wait_ms": 300}),
-        patch=Patch(Edit(log_reports._best, "log is not None", "False")),
     ),
     Scenario(
         name="old-copy-is-elected",
@@ -193,7 +181,6 @@ SCENARIOS: Final = (
         expected=frozenset({"lost-write"}),
         play=_is_elected,
         options=_WAITS_BRIEFLY,
-        patch=Patch(Edit(FollowerState.guard, "if not isinstance(decision, Truncate | Restart):", "if True:")),
     ),
     Scenario(
         name="old-copy-keeps-leading",
@@ -204,7 +191,6 @@ SCENARIOS: Final = (
         expected=frozenset({"no-convergence"}),
         play=_is_elected,
         options=_WAITS_BRIEFLY,
-        patch=Patch(Edit(BulkChanges.act_on_reports, "elif report.refuses and", "elif False and")),
     ),
     Scenario(
         name="old-copy-of-voter",
@@ -214,7 +200,6 @@ SCENARIOS: Final = (
         ablation="voter-is-repaired",
         expected=frozenset({"script-voter-behind"}),
         play=_voter_returns,
-        patch=Patch(Edit(leading._on_conflict, "if progress.has_lost(request)", "if False")),
     ),
     Scenario(
         name="old-copy-outvotes",
@@ -224,7 +209,6 @@ SCENARIOS: Final = (
         ablation="restart-awaits-voters",
         expected=frozenset({"raft-leader-completeness"}),
         play=_voter_outvotes,
-        patch=Patch(Edit(election.arm, "if state.log.last_index:", "if False:")),
     ),
     Scenario(
         name="old-copy-elects-running-voter",
@@ -234,6 +218,5 @@ SCENARIOS: Final = (
         ablation="restarted-vote-needs-all",
         expected=frozenset({"raft-leader-completeness"}),
         play=_voter_elects_running_voter,
-        patch=Patch(Edit(election._count, "if granted and is_unverified:", "if False:")),
     ),
 )

@@ -9,10 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from logcluster.client.sending.accumulator import PartitionQueue
-from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.sim.ablations import ABLATIONS
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 
@@ -181,14 +178,6 @@ SCENARIOS: Final = (
             settings={"broker.producer_id_expiration_ms": 1_000, "broker.retention_check_interval_ms": 300}
         ),
         # Both halves, because one is enough: a client that is refused begins a new epoch where nothing is in doubt.
-        patch=Patch(
-            Edit(
-                ProducerStates.check_append,
-                '            probe("producer.unknown_in_mid_sequence")\n',
-                "            raise OutOfOrderSequenceNumber(producer_id=producer_id, base_sequence=base_sequence)\n",
-            ),
-            Edit(PartitionQueue._keep_after_refusal, "batch.reset_count += 1", "return False"),
-        ),
     ),
     Scenario(
         name="doubt-forgotten",

@@ -7,7 +7,7 @@ must be found. The second run proves that the first is meaningful.
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -35,11 +35,10 @@ class Scenario:
         title: a description of the bug.
         source: the report or proposal that it comes from.
         safeguard: what protects this system, in one sentence.
-        ablation: the name of the safeguard to disable. It must be in `ablations` unless there is a `patch`.
+        ablation: the name of the marks that disable the safeguard.
         expected: names of findings. At least one must be found without the safeguard.
         play: the script.
         options: the options of the stage.
-        patch: returns a context manager that disables the safeguard, if the catalogue has no ablation for it.
     """
 
     name: str
@@ -50,7 +49,6 @@ class Scenario:
     expected: frozenset[str]
     play: Script
     options: StageOptions = field(default_factory=StageOptions)
-    patch: Callable[[], AbstractContextManager[None]] | None = None
 
     def run(self, ablated: bool, *, seed: int = SEED) -> list[Finding]:
         """Play it to the end; returns what was found, in the order it was noticed.
@@ -60,12 +58,11 @@ class Scenario:
             seed: of delays and turns; the script must not depend on it.
 
         Raises:
-            KeyError: there is no ablation of this name.
-            AblationDoesNotFit: the product has changed under it.
+            AblationDoesNotFit: its marks cannot be applied.
         """
         with ExitStack() as stack:
             if ablated:
-                stack.enter_context(self._without_safeguard())
+                stack.enter_context(ablations.disabled(self.ablation))
             stage = Stage(seed, self.options)
             stack.enter_context(captured(stage.world))
             self._drive(stage)
@@ -74,9 +71,6 @@ class Scenario:
             # A cluster that went another way because of the damage still has to show the damage.
             return [finding for finding in stage.findings if finding.name != OFF_SCRIPT]
         return stage.findings
-
-    def _without_safeguard(self) -> AbstractContextManager[None]:
-        return ablations.apply(self.ablation) if self.patch is None else self.patch()
 
     def _drive(self, stage: Stage) -> None:
         try:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.replication.role_changes import RoleChanges
 from logcluster.client.client import Client
 from logcluster.sim.ablations import ABLATIONS
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 from logcluster.sim.workload.expensive import EXPENSIVE_NAMES, ExpensiveRequests
@@ -70,7 +68,6 @@ SCENARIOS: Final = (
         ablation="roles-in-turns",
         expected=frozenset({"script-controller-deposed"}),
         play=_large_topic,
-        patch=Patch(Edit(RoleChanges._work, "while self._due and not turns.is_full:", "while self._due:")),
         options=StageOptions(work_factor=WORK_FACTOR),
     ),
     Scenario(

@@ -8,15 +8,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.broker.scrub.repairs import Repairs
-from logcluster.core.controller.log_reports import LogReports
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.faults.disk_map import DiskMap
 from logcluster.sim.retention import wait_for_retention
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import SHORT_WAITS, OffScript, Stage, StageOptions
 from logcluster.storage.checkpoints import LEADER_EPOCHS_FILE, is_marked_torn
-from logcluster.storage.recovery import LogRecovery
 
 RECORD_SIZE_BYTES: Final = 300
 SCRUB_REPAIR_MS: Final = 7_000
@@ -128,24 +124,6 @@ async def _absence_is_no_deletion(stage: Stage) -> None:
     await stage.running(*replicas)
 
 
-async def _name_used_again(stage: Stage) -> None:
-    leader, absent = stage.others(stage.controller())
-    await stage.create_topic("orders", [leader, absent])
-    writer = await stage.writer("before")
-    await stage.send(writer, "orders", 5)
-    writer.kill()
-    stage.crash(absent)
-    await stage.delete_topic("orders")
-    await stage.create_topic("orders", [leader, absent], absent=[absent], min_insync_replicas=1)
-    again = await stage.writer("after")
-    await stage.send(again, "orders", 2)
-    await stage.running(absent)
-    await stage.wait_until(lambda: len(stage.in_sync("orders")) == 2, "the other replica is in sync")
-    stage.crash(leader)
-    await stage.wait_until(lambda: stage.leader_of("orders") == absent, "the other replica is the leader")
-    await stage.send(again, "orders")
-
-
 async def _tail_torn(stage: Stage) -> None:
     leader, follower = stage.others(stage.controller())
     await stage.create_topic("orders", [leader, follower])
@@ -230,7 +208,6 @@ SCENARIOS: Final = (
         expected=frozenset({"lost-write"}),
         play=_rot_after_power_loss,
         options=StageOptions(settings={"data.checkpoint_interval_ms": 600_000}),
-        patch=Patch(Edit(LogReports.choose, "if not may_wait:", "if True:")),
     ),
     Scenario(
         name="rot-spreads",
@@ -252,7 +229,6 @@ SCENARIOS: Final = (
         expected=frozenset({"script-damage-stays"}),
         play=_rot_unread,
         options=SCRUBBING,
-        patch=Patch(Edit(Repairs.report, "if damage is None or", "if True or")),
     ),
     Scenario(
         name="rot-in-every-copy",
@@ -263,7 +239,6 @@ SCENARIOS: Final = (
         expected=frozenset({"script-last-copy-dropped"}),
         play=_rot_in_every_copy,
         options=SCRUBBING,
-        patch=Patch(Edit(Repairs._repair, " or self._peer_obstacle(stored, intact)", "")),
     ),
     Scenario(
         name="absence-is-no-deletion",
@@ -277,17 +252,6 @@ SCENARIOS: Final = (
         play=_absence_is_no_deletion,
     ),
     Scenario(
-        name="name-used-again",
-        title=(
-            "A topic is deleted and recreated while a broker is offline, and the broker brings back the old records"
-        ),
-        source="KIP-516",
-        safeguard="a log belongs to a topic by id, not by name",
-        ablation="topic-id-in-directories",
-        expected=frozenset({"log-divergence", "topic-resurrection", "resurrection"}),
-        play=_name_used_again,
-    ),
-    Scenario(
         name="torn-tail",
         title=(
             "A power loss keeps the last write but not the previous one; every replica treats that as "
@@ -299,13 +263,6 @@ SCENARIOS: Final = (
         expected=frozenset({"partition-not-writable", "partition-not-readable"}),
         play=_tail_torn,
         options=StageOptions(settings={"data.journal_bytes": 0}),  # it would restore the first unsynced write
-        patch=Patch(
-            Edit(
-                LogRecovery._judge,
-                "if recovery_point is not None and self._context.may_have_lost_unsynced:",
-                "if False:",
-            )
-        ),
     ),
     Scenario(
         name="torn-write",
@@ -326,13 +283,6 @@ SCENARIOS: Final = (
         ablation="epochs-are-rebuilt",
         expected=frozenset({"log-divergence"}),
         play=_epochs_lost,
-        patch=Patch(
-            Edit(
-                LogRecovery._finish_epochs,
-                "    if stored is not None and not",
-                "    if stored is None:\n        log.leader_epochs.clear()\n    if stored is not None and not",
-            )
-        ),
     ),
     Scenario(
         name="clock-ahead",

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from logcluster.client.transactions.transaction import Transaction
-from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
 from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
-from logcluster.sim.ablations.editing import Edit, Patch
 from logcluster.sim.echoes import Echoes, HeardCall, channels_of
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
@@ -360,13 +357,6 @@ SCENARIOS: Final = (
         expected=frozenset({"prepared-record-in-topic"}),
         play=_prepared,
         options=ONE_SHARD,
-        patch=Patch(
-            Edit(
-                Transaction.prepare,
-                "self._held.to_prepare()",
-                "self._held.to_prepare(); self._send_held_records(); await self.flush()",
-            )
-        ),
     ),
     Scenario(
         name="zombie-commits",
@@ -387,7 +377,6 @@ SCENARIOS: Final = (
         expected=frozenset({"lost-write", "unseen"}),
         play=_timeout_during_commit,
         options=ONE_SHARD,
-        patch=Patch(Edit(TransactionCoordinator._end_again, "if last.outcome != outcome:", "if False:")),
     ),
     Scenario(
         name="leader-of-an-open-transaction-dies",

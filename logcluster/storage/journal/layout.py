@@ -77,6 +77,7 @@ def read_entries(content: bytes | bytearray, salt: bytes, start: int = 0) -> Ite
         _, size_bytes, fence_epoch, topic_id, partition, base_offset, position = HEADER.unpack_from(content, start)
         data_end = start + HEADER.size + min(size_bytes, DATA_SIZE_BYTES_MAX)
         end = data_end + CHECKSUM.size
+        # ablation entry-checksum: False
         if CHECKSUM.pack(crc32c(content[start:data_end])) != content[data_end:end]:
             start += 1
             continue

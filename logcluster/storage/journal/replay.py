@@ -91,6 +91,7 @@ def replay(filesystem: Filesystem, directory: str, segments: Mapping[int, Sequen
             # The time of a lost write is lost too, and retention must not age its records by an earlier one.
             filesystem.set_modified_ms(segment.path, max(last_write_ms, segment.last_write_ms if was_lost else 0))
             failpoint("storage.journal.replay.before_sync")
+            # ablation replay-sync: skip
             file.sync()
 
 

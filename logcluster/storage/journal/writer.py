@@ -78,6 +78,7 @@ class Round(Generic[Owner]):
     def sync(self) -> None:
         """Make the round durable."""
         about_to_sync()
+        # ablation journal-sync: skip
         self._file.sync()
 
 
@@ -243,6 +244,7 @@ class Journal:
         if not covered:
             return
         probe("storage.journal.fenced")
+        # ablation write-back-before-fence: skip
         self._write_back(covered)
         path = join(self.directory, fence_name(log.topic_id_partition, self._fence_epoch))
         self._fence_epoch += 1
@@ -250,6 +252,7 @@ class Journal:
         with self._needing_space():
             self._filesystem.open(path, create=True).close()
         self._active.fences.append(path)
+        # ablation fence-sync: skip
         self._filesystem.sync_dir(self.directory)
         self._active.paths.difference_update(*(one.paths for one in covered))
         self._active.logs.pop(log.directory, None)
@@ -281,8 +284,10 @@ class Journal:
             return True
 
     def _retire(self, old: _JournalFile) -> None:
+        # ablation write-back-before-retiring: skip
         self._write_back(list(old.logs.values()))
         failpoint("storage.journal.retire.before_rename")
+        # ablation journal-new-salt: old.salt
         salt = self._next_salt()
         with self._needing_space():
             self._filesystem.rename(self._path(old.salt), self._path(salt))
@@ -319,6 +324,7 @@ class Journal:
         self._sync_deletions(list(directories))
         # A new descriptor misses a write error that another sync has just received, so wait for that one's result.
         for log in logs:
+            # ablation write-error-of-a-flush: skip
             with log.sync_lock:
                 pass
         self._check_usable()
@@ -331,6 +337,7 @@ class Journal:
             try:
                 sync_files(files)
             except OSError as error:
+                # ablation write-error-of-a-fence: skip
                 self._sync_error = error
                 raise
 
@@ -339,9 +346,11 @@ class Journal:
         is_log_deleted = False
         for directory in directories:
             try:
+                # ablation sync-of-deleted-segments: self._filesystem.list(directory)
                 self._filesystem.sync_dir(directory)
             except FileNotFoundError:
                 is_log_deleted = True
+        # ablation sync-of-deleted-logs: False
         if is_log_deleted:
             self._filesystem.sync_dir(self._log_directory)
 

@@ -227,6 +227,7 @@ def test_a_rollback_is_harmless_if_the_last_batch_of_the_earlier_backup_is_gone(
     assert play(source, settings=EAGER) == restored(tmp_path)
 
 
+@pytest.mark.fails_without("producer-ids-skipped")
 def test_a_producer_that_outlives_a_rollback_keeps_its_id_to_itself():
     async def script(world, client):
         node = world.nodes[0]

@@ -68,6 +68,7 @@ async def test_records_are_stored_unchanged_where_the_topic_s_partitioner_puts_t
     assert (absent.partition, absent.timestamp_ms, list(absent.headers)) == (4, 0, [("é", b""), ("none", None)])
 
 
+@pytest.mark.fails_without("retry-keeps-layout")
 @with_topic(2, max_message_bytes=2_000)
 async def test_a_retry_through_another_broker_stores_nothing_twice_although_the_topic_has_changed(teams, via):
     due_ms = teams.world.driver.clock.now_ms() + 500
@@ -148,6 +149,7 @@ async def test_an_abandoned_call_neither_swallows_nor_follows_later_records(team
     assert await teams.values("t") == [b"response lost", b"a", b"b"]
 
 
+@pytest.mark.fails_without("epoch-after-failure")
 @with_topic()
 async def test_a_record_that_timed_out_does_not_swallow_the_next(teams, via):
     leader = leader_of(teams)

@@ -333,6 +333,7 @@ async def test_a_recall_repeats_no_input_of_a_transaction_even_if_its_commit_is_
     assert sorted(kept + await drain(other)) == span(2, 3, (0, 1))
 
 
+@pytest.mark.fails_without("stream-never-lowers-offset")
 @with_scene()
 async def test_a_late_acknowledgement_does_not_lower_the_offset_of_a_transaction(scene):
     await scene.write(3)
@@ -342,6 +343,7 @@ async def test_a_late_acknowledgement_does_not_lower_the_offset_of_a_transaction
     assert await scene.committed() == [3]
 
 
+@pytest.mark.fails_without("start-awaits-transaction")
 @with_scene()
 async def test_a_partition_waits_for_offsets_that_are_pending_in_a_transaction(scene):
     await scene.write(3)

@@ -113,7 +113,10 @@ def scenario(partitions=1, **settings):
                 await scene.open(stack, partitions, settings)
                 await function(scene)
 
-        return lambda: Scene().run(run)
+        def test():
+            Scene().run(run)
+
+        return test
 
     return decorate
 
@@ -128,6 +131,7 @@ def seen(leases):
     return [(lease.record.value.decode(), lease.delivery_count) for lease in leases]
 
 
+@pytest.mark.fails_without("lease-first-outcome")
 @scenario(retry_backoff_ms=4_000)
 async def test_actions_survive_a_failover_and_can_be_repeated(scene):
     await scene.send(*"abcde")
@@ -293,6 +297,7 @@ async def test_quotas_and_limits_apply(scene):
         assert await scene.settle("acknowledge", leases_pb2.RecordLease(receipt=receipt)) == "invalid"
 
 
+@pytest.mark.fails_without("lease-one-transaction")
 @scenario(partitions=2)
 async def test_one_transaction_at_a_time_holds_a_lease_also_after_a_failover(scene):
     first, second, third = [await scene.begin(name) for name in "xyz"]

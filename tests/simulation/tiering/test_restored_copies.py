@@ -22,6 +22,7 @@ def small_limits(monkeypatch):
         monkeypatch.setattr(module, "PAGE_SEGMENTS", 4)
 
 
+@pytest.mark.fails_without("tiering-manifest-salvaged", raises="RemoteStorageUnavailable: offsets")
 @pytest.mark.parametrize(("brokers", "later_count"), [(1, 3), pytest.param(3, 15, marks=pytest.mark.medium)])
 def test_a_copy_reads_its_records_goes_on_uploading_and_leaves_the_original_intact(brokers, later_count):
     async def script(cluster):
@@ -69,7 +70,7 @@ def test_a_copy_without_a_manifest_keeps_a_single_later_upload():
 def test_a_copy_finds_the_manifest_of_a_release_that_wrote_the_very_next_revision():
     async def script(cluster):
         await cluster.fill(10)
-        with ablations.apply("tiering-revision-before-objects"):
+        with ablations.disabled("tiering-revision-before-objects"):
             copy = await cluster.copy_disks()
             await write(cluster, values(3, 10))
         objects = set(cluster.objects())

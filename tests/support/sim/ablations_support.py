@@ -48,7 +48,7 @@ LAG_MS = 10_000
 def proves(name: str, is_kept: Callable[[], bool]) -> None:
     """`is_kept` says whether the safeguard held: with it, not without it, and with it again."""
     assert is_kept(), "the safeguard does not hold in the first place"
-    with ablations.apply(name):
+    with ablations.disabled(name):
         assert not is_kept(), f"{name} takes nothing away"
     assert is_kept(), "the safeguard did not come back"
 
@@ -56,7 +56,7 @@ def proves(name: str, is_kept: Callable[[], bool]) -> None:
 async def proves_async(name: str, is_kept: Callable[[], Awaitable[bool]]) -> None:
     """As `proves`, for what needs an event loop."""
     assert await is_kept(), "the safeguard does not hold in the first place"
-    with ablations.apply(name):
+    with ablations.disabled(name):
         assert not await is_kept(), f"{name} takes nothing away"
     assert await is_kept(), "the safeguard did not come back"
 

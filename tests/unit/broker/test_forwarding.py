@@ -149,6 +149,7 @@ async def test_a_partition_without_a_leader_is_waited_for_until_the_time_is_over
     assert await world.send() == 0
 
 
+@pytest.mark.fails_without("forwarder-names-leader-epoch")
 @pytest.mark.parametrize("own_id", [1, 2])
 @pytest.mark.parametrize("difference", [-1, 1])
 async def test_only_the_leader_epoch_in_the_senders_metadata_judges_a_batch(own_id, difference):

@@ -142,6 +142,7 @@ async def test_an_epoch_that_is_used_up_writes_nothing_any_more() -> None:
     assert await broker.read() == [b"a"]
 
 
+@pytest.mark.fails_without("aborted-batch-is-no-original")
 @pytest.mark.parametrize("then", ["nothing", "empty commit", "restart"])
 async def test_a_record_with_the_sequence_of_an_aborted_one_is_not_confirmed(then: str) -> None:
     broker = Broker()

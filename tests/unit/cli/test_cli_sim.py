@@ -376,7 +376,7 @@ def test_cores_run_without_one_of_their_safeguards(sim: Invoke, kind: str, name:
         ("invariants", "durability-gap"),
         ("failpoints", "storage.log.append.after_write"),
         ("profiles", "power-loss"),
-        ("dormant-ablations", "commit-order"),
+        ("dormant-ablations", "queue-fencing"),
         ("raft-ablations", "log-freshness"),
         ("replication-ablations", "truncation-by-epoch"),
     ],

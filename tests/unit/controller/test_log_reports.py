@@ -109,6 +109,7 @@ def test_an_active_replica_is_awaited(down):
     assert down.part().leader_id is None
 
 
+@pytest.mark.fails_without("contradicted-log-waits")
 @pytest.mark.parametrize(
     ("third", "leader_id"),
     [
@@ -176,6 +177,7 @@ def test_an_unclean_election_settles_a_dispute_and_is_remembered():
     assert restored.partition(bench.part().topic_id, 0).history_epoch == 1
 
 
+@pytest.mark.fails_without("election-awaits-registration")
 def test_the_last_known_leader_waits_for_a_replica_that_is_registering():
     bench = Bench(2)
     bench.topic(assignments=((0, 1),), flush_mode="async")

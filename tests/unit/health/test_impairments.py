@@ -50,6 +50,7 @@ def test_an_impaired_broker_keeps_only_what_needs_it(replicas, in_sync, minimum,
     assert bench.part().leader_epoch <= 1
 
 
+@pytest.mark.fails_without("hand-over-is-clean")
 def test_an_impairment_never_causes_an_unclean_election():
     bench = cluster()
     bench.topic(min_insync_replicas="2", unclean_leader_election_enable="true")

@@ -58,14 +58,12 @@ class Bench:
         *,
         generation: int = 0,
         voters: tuple[Voter, ...] = UNKNOWN,
-        ablations: frozenset[str] = frozenset(),
     ) -> None:
         self.persisted = persisted or PersistedState()
         config = RaftConfig(
             node_id=node_id,
             directory_id=disk(node_id, generation).directory_id,
             bootstrap_voters=voters,
-            ablations=ablations,
         )
         self.node = RaftNode(config, self.persisted, rng=random.Random(7))
         self.now_ms = 0
@@ -190,12 +188,6 @@ def test_an_empty_disk_neither_votes_nor_takes_a_term() -> None:
         assert (response.granted, response.term) == (False, 0)
     assert bench.node.term == 0
     assert bench.persisted == PersistedState()
-
-
-def test_without_the_safeguard_it_votes_for_anybody() -> None:
-    bench = Bench(ablations=frozenset({"founding"}))
-    assert bench.node.bootstrap_report is None
-    assert bench.request_vote(disk(2), term=7).granted
 
 
 def test_a_node_that_waits_to_be_added_does_not_vote() -> None:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
+import pytest
+
 from logcluster.sim.cores.raft_disk import RaftDisk
 from logcluster.sim.cores.raft_faults import RaftStorm
 from logcluster.sim.cores.raft_options import RaftOptions
@@ -70,15 +72,16 @@ def draw_options(rng: Random) -> RaftOptions:
     )
 
 
-def storm(seed: int, *, ablations: frozenset[str] = frozenset()) -> tuple[RunRecorder, DiskStorm]:
+def storm(seed: int) -> tuple[RunRecorder, DiskStorm]:
     rng = Random(f"founding-{seed}")
     book = RunRecorder(None)
-    world = RaftWorld(rng, draw_options(rng), ablations, book)
+    world = RaftWorld(rng, draw_options(rng), book)
     disks = DiskStorm(world, survivor_id=1 + rng.randrange(world.options.voter_count))
     disks.play()
     return book, disks
 
 
+@pytest.mark.fails_without("founding")
 def test_no_second_history_begins_while_one_disk_of_the_first_lives() -> None:
     losses = elected = stuck = 0
     for seed in range(120):
@@ -92,11 +95,3 @@ def test_no_second_history_begins_while_one_disk_of_the_first_lives() -> None:
     assert losses > 200
     assert elected > 20, "there were histories to lose"
     assert stuck > 20, "there were majorities lost"
-
-
-def test_without_the_founding_a_second_history_begins() -> None:
-    for seed in range(120):
-        book, _ = storm(seed, ablations=frozenset({"founding"}))
-        if RESETS & book.findings.keys():
-            return
-    raise AssertionError("the safeguard is not missed")

@@ -28,6 +28,7 @@ def bench():
     return bench
 
 
+@pytest.mark.fails_without("voter-compares-committed-entries")
 @pytest.mark.parametrize(
     "sent",
     [[entry(3, 3), entry(4, 3)], [entry(1, 1), entry(2, 3), entry(3, 3), entry(4, 3)]],

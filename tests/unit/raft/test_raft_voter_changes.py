@@ -168,10 +168,10 @@ def test_a_lost_disk_is_replaced_in_two_changes() -> None:
     assert leading.node.commit_index == leading.node.last_log_index, "the new disk counts"
 
 
-@pytest.mark.parametrize("is_on", [True, False])
-def test_the_two_disks_of_a_node_do_not_change_places_at_once(is_on: bool) -> None:
+@pytest.mark.fails_without("single-changes")
+def test_the_two_disks_of_a_node_do_not_change_places_at_once() -> None:
     """{1, new 3} and {2, old 3} would both be majorities, and share nobody."""
-    leading = Leading(ablations=frozenset() if is_on else frozenset({"single-changes"}))
+    leading = Leading()
     leading.command(AddVoter(voter=leading.lose_disk(3), causality_id=1))
     seen = [{voter.voter_id for voter in leading.node.voters}]
     while leading.asked:
@@ -180,7 +180,7 @@ def test_the_two_disks_of_a_node_do_not_change_places_at_once(is_on: bool) -> No
             leading.answer(to, request)
             seen.append({voter.voter_id for voter in leading.node.voters})
     assert leading.disks_that_vote == [(1, 0), (2, 0), (3, 1)]
-    assert max(len(before ^ after) for before, after in pairwise(seen)) == (1 if is_on else 2)
+    assert max(len(before ^ after) for before, after in pairwise(seen)) == 1
 
 
 def test_the_same_command_finishes_what_a_former_leader_began() -> None:
@@ -333,17 +333,16 @@ def test_a_new_voter_that_is_slower_than_the_load_is_refused() -> None:
     assert len(leading.disks_that_vote) == 3
 
 
-@pytest.mark.parametrize("is_on", [True, False])
-def test_no_change_before_the_own_term_has_committed(is_on: bool) -> None:
+@pytest.mark.fails_without("own-term-change")
+def test_no_change_before_the_own_term_has_committed() -> None:
     """The bug that was published in 2015: two leaders' first changes may have majorities without a common member."""
-    ablations = frozenset() if is_on else frozenset({"own-term-change"})
-    leading = Leading(4, is_ready=False, ablations=ablations)
+    leading = Leading(4, is_ready=False)
     for peer_id in (2, 3, 4):
         (request,) = [request for to, request in leading.asked if to == peer_id]
         old_word = AppendResponse(term=request.term, success=False, conflict_index=1, voter_directory_id=disk(peer_id))
         leading.step(ResponseReceived(peer_id=peer_id, request=request, response=old_word))
     refusal = leading.command(RemoveVoter(node_id=4, causality_id=1))
-    assert refusal is (RefusalReason.NOT_LEADER if is_on else None)
+    assert refusal is RefusalReason.NOT_LEADER
 
 
 def test_who_was_away_when_it_was_removed_is_told_when_it_campaigns() -> None:

@@ -326,6 +326,7 @@ def test_a_refused_retry_does_not_deny_that_an_earlier_attempt_was_stored(refusa
     assert scene.failed == {1: RequestTimedOut}
 
 
+@pytest.mark.fails_without("deposed-leader-proves-no-gap")
 def test_a_deposed_leader_cannot_prove_that_a_batch_is_missing():
     scene, deposed = Scene(), Leader()
     scene.publish()

@@ -100,6 +100,7 @@ def test_a_full_queue_refuses_single_messages_and_may_dead_letter_them():
     Relays().run(scenario)
 
 
+@pytest.mark.fails_without("relay-names-leader-epoch")
 def test_a_leader_in_an_older_epoch_cannot_refuse_what_may_be_stored(monkeypatch):
     find, send = publishing.find_destination, LaneCarrier.send
 

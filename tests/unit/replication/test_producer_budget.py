@@ -72,6 +72,7 @@ def test_a_follower_keeps_the_latest_producers_of_each_partition():
     broker.admit()
 
 
+@pytest.mark.fails_without("refused-producer-order")
 @pytest.mark.parametrize("retry", [{"sequence": 5}, {"epoch": 1}, {"sequence": 6, "now_ms": LATER_MS}])
 def test_a_batch_cannot_overtake_a_refused_one(retry):
     broker = Broker()

@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 
-from logcluster.node.quorum import raft_config
-from logcluster.sim.ablations.editing import Edit, Patch
+from logcluster.sim.ablations.marks import disabled
 from logcluster.sim.faults.kinds import FaultKind
 from logcluster.sim.faults.plan import Fault, Plan
 from logcluster.sim.findings import Finding
@@ -25,14 +24,6 @@ LONG_MS = 6_000
 NO_LEADER = "the metadata quorum has no leader"
 
 Main = Callable[[World], Coroutine[Any, Any, None]]
-
-WITHOUT_FOUNDING = Patch(
-    Edit(
-        raft_config,
-        "check_quorum_ms=timeout_ms * 3 // 2,",
-        "check_quorum_ms=timeout_ms * 3 // 2, ablations=frozenset({'founding'}),",
-    )
-)
 
 
 def run(main: Main, *, seed: int = 1) -> tuple[list[Finding], list[str]]:
@@ -127,7 +118,7 @@ def test_without_the_founding_the_cluster_is_silently_replaced_by_an_empty_one(s
         await world.sleep_ms(LONG_MS)
         assert not any(has_topic(world.nodes[node_id]) for node_id in (0, 1))
 
-    with WITHOUT_FOUNDING():
+    with disabled("founding"):
         findings, _ = run(main, seed=seed)
     assert {"raft-leader-completeness", "split-brain"} & {finding.name for finding in findings}
 
@@ -207,6 +198,6 @@ def test_under_load_nothing_wrong_is_served_either(seed: int) -> None:
 
 
 def test_under_load_a_silent_reset_is_found() -> None:
-    with WITHOUT_FOUNDING():
+    with disabled("founding"):
         result = run_seed(RunOptions(seed=0, plan=PLAN, mode="beyond"))
     assert result.findings

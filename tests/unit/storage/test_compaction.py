@@ -559,6 +559,8 @@ def raise_offset(storage: Any, segment: Any, shift: int, *, number: int = -1) ->
         file.sync()
 
 
+@pytest.mark.fails_without("gaps-marker-truncated")
+@pytest.mark.fails_without("gaps-recovery-limit")
 @pytest.mark.parametrize("shift", [1, 2**35])
 @pytest.mark.parametrize("history", ["compacted", "replicated", "truncated", "emptied", "upgraded"])
 def test_recovery_notices_a_raised_offset_in_the_last_batch(compacted, batch, history, shift):
@@ -595,9 +597,12 @@ def test_recovery_does_not_cut_the_batch_that_a_raised_one_overlaps(storage, bat
     assert storage.open().quarantined
 
 
+@pytest.mark.fails_without("gap-needs-filler")
+@pytest.mark.fails_without("overlap-is-damage")
 @pytest.mark.parametrize("size_bytes_max", [1, 2**20])
 @pytest.mark.parametrize("value_size_bytes", [10, 2**21])
 @pytest.mark.parametrize("end_offset", [13, 14])
+@pytest.mark.usefixtures("_both_gap_formats")
 def test_no_reader_gets_a_batch_that_overlaps_the_next(storage, size_bytes_max, value_size_bytes, end_offset):
     values = {10: b"", 11: bytes(value_size_bytes), 12: b"", 13: b""}
     batches = [stamp(build_batch([(1, b"k", values[at], [])]), base_offset=at, leader_epoch=0) for at in values]
@@ -653,6 +658,8 @@ def test_a_batch_that_moved_onto_other_records_is_never_served(storage, batch, n
             offset = read.next_offset
 
 
+@pytest.mark.fails_without("closed-segment-limit")
+@pytest.mark.usefixtures("_both_gap_formats")
 def test_recovery_notices_a_closed_segment_that_overlaps_the_next(storage, batch):
     for offset in range(10, 300, 10):
         storage.log.append(batch(offset), allow_gap=True)
@@ -665,6 +672,7 @@ def test_recovery_notices_a_closed_segment_that_overlaps_the_next(storage, batch
     assert storage.log.log_end_offset == first.next_offset - 10, "the damaged batch is cut, and fetched again"
 
 
+@pytest.mark.fails_without("gaps-marker-sync")
 @pytest.mark.parametrize("crash", ["kill", "lose_power"])
 @pytest.mark.usefixtures("_both_gap_formats")
 def test_a_log_that_ends_after_a_gap_is_recovered_whole(compacted, batch, crash):

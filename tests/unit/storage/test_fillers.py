@@ -103,6 +103,7 @@ def scrub_finds_damage(storage: Any) -> bool:
     return scrub.damage is not None
 
 
+@pytest.mark.fails_without("fillers-of-appends")
 @pytest.mark.parametrize("history", ["compacted", "replicated", "upgraded"])
 def test_no_moved_batch_is_served_or_overlooked(storage, history):
     write_log(storage, history)
@@ -152,6 +153,7 @@ def test_compaction_does_not_keep_a_moved_batch(storage, offset, moved):
         compact(storage)
 
 
+@pytest.mark.fails_without("whole-batch-is-not-torn")
 @pytest.mark.parametrize("offset", [0, 3, 2**56 + 4, 2**63 + 4])
 def test_a_whole_last_batch_with_a_wrong_offset_is_no_torn_write(storage, offset):
     storage.append(3)
@@ -162,6 +164,7 @@ def test_a_whole_last_batch_with_a_wrong_offset_is_no_torn_write(storage, offset
     assert storage.open().quarantined
 
 
+@pytest.mark.fails_without("fillers-not-served")
 @pytest.mark.parametrize("history", ["compacted", "replicated"])
 def test_readers_get_what_they_would_get_without_fillers(storage, history):
     write_log(storage, history)
@@ -206,6 +209,7 @@ def test_fillers_have_no_time(storage):
     assert storage.log.offset_for_timestamp(NOW_MS, now_ms=NOW_MS).offset == 5
 
 
+@pytest.mark.fails_without("fillers-truncated")
 @pytest.mark.parametrize("offset", [4, 6, 8])
 def test_a_truncation_removes_the_filler_with_its_batch(storage, offset):
     write_log(storage, "replicated")
@@ -216,6 +220,7 @@ def test_a_truncation_removes_the_filler_with_its_batch(storage, offset):
     assert storage.read_all() == record(2) + record(3) + record(4)
 
 
+@pytest.mark.fails_without("overlap-before-truncation")
 def test_a_truncation_does_not_make_a_raised_batch_the_last_one(storage):
     storage.config = replace(storage.config, index_interval_bytes=1)
     storage.log.append(record(2) + record(3) + record(4), allow_gap=True)
@@ -224,6 +229,7 @@ def test_a_truncation_does_not_make_a_raised_batch_the_last_one(storage):
         storage.log.truncate_to(4)
 
 
+@pytest.mark.fails_without("fillers-torn-with-batch")
 @pytest.mark.parametrize("written_bytes", [30, 61, 122, 130, 190])
 @pytest.mark.parametrize("is_preallocated", [False, True])
 def test_a_torn_append_leaves_no_filler(storage, written_bytes, is_preallocated):
@@ -287,6 +293,7 @@ def compact_to_one_partial_batch(storage: Any) -> None:
     assert compact(storage)
 
 
+@pytest.mark.fails_without("passed-batch-checksum")
 def test_a_batch_that_damage_has_shortened_is_not_passed_over(storage):
     compact_to_one_partial_batch(storage)
     path, position, header = stored(storage)[0]

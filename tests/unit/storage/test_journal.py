@@ -93,6 +93,8 @@ def node(storage):
     return fill(storage)
 
 
+@pytest.mark.fails_without("journal-replay")
+@pytest.mark.fails_without("journal-sync")
 @pytest.mark.parametrize("journal_bytes", [1 << 20, 0])
 def test_flushed_batches_survive_power_losses(node, journal_bytes):
     expected = node.read_all()
@@ -102,12 +104,15 @@ def test_flushed_batches_survive_power_losses(node, journal_bytes):
     assert node.disk.exists(JOURNAL) == bool(journal_bytes)
 
 
+@pytest.mark.fails_without("write-back-before-retiring")
 def test_a_checkpoint_moves_the_entries_to_their_segments(node):
     checkpoint(node)
     assert (entries(node), node.manager.journal.size_bytes) == ([], 0)
     assert_recovers(node, node.read_all())
 
 
+@pytest.mark.fails_without("fence-sync")
+@pytest.mark.fails_without("fence-at-truncation")
 def test_a_truncation_is_not_undone(node):
     node.log.truncate_to(4)
     assert_recovers(node, node.read_all())
@@ -125,6 +130,7 @@ def test_a_fence_covers_both_files_and_spares_later_entries(node, checkpoints):
     assert_recovers(node, node.read_all())
 
 
+@pytest.mark.fails_without("round-cut-count")
 def test_a_round_that_a_truncation_overtakes_counts_for_nothing(node):
     node.append()
     written = node.manager.journal.write([node])
@@ -135,6 +141,7 @@ def test_a_round_that_a_truncation_overtakes_counts_for_nothing(node):
     assert node.log.flushed_offset == 8
 
 
+@pytest.mark.fails_without("fence-at-recreation")
 @pytest.mark.parametrize("how", ["deleted", "quarantined", "restarted"])
 def test_a_new_log_gets_nothing_of_its_predecessor(node, how):
     if how == "deleted":
@@ -148,6 +155,7 @@ def test_a_new_log_gets_nothing_of_its_predecessor(node, how):
     assert_recovers(node, node.read_all())
 
 
+@pytest.mark.fails_without("journal-new-salt")
 def test_entries_of_an_earlier_use_of_a_file_stay_void(node):
     node.log.truncate_to(2)
     checkpoint(node)
@@ -179,6 +187,7 @@ def compact(storage):
         compaction.take_turn()
 
 
+@pytest.mark.fails_without("retiring-before-checkpoint")
 @pytest.mark.parametrize("error_number", [None, errno.EMFILE, errno.ENOSPC])
 def test_no_entry_is_replayed_into_a_compacted_segment(node, error_number):
     checkpoint(node)  # the recovery point is now inside the first segment
@@ -192,6 +201,7 @@ def test_no_entry_is_replayed_into_a_compacted_segment(node, error_number):
     assert_recovers(node, node.read_all())
 
 
+@pytest.mark.fails_without("rotation-before-checkpoint")
 @pytest.mark.parametrize(
     "fault", [("open", errno.EMFILE), ("sync_dir", errno.ENFILE), ("rename", errno.ENOSPC), ("rename", errno.EDQUOT)]
 )
@@ -214,6 +224,8 @@ def test_a_checkpoint_that_meets_a_closed_journal_is_not_written(node):
     assert node.manager.stored_recovery_point(node.log) == 0
 
 
+@pytest.mark.fails_without("sync-of-deleted-logs")
+@pytest.mark.fails_without("sync-of-deleted-segments")
 @pytest.mark.parametrize("what", ["segment", "log"])
 def test_a_deleted_file_does_not_return_without_its_entries(node, what):
     node.log.high_watermark = 8
@@ -227,12 +239,14 @@ def test_a_deleted_file_does_not_return_without_its_entries(node, what):
     assert_recovers(node, b"")
 
 
+@pytest.mark.fails_without("unjournaled-names")
 def test_the_first_batch_of_a_segment_makes_its_name_durable(node):
     while node.log.segment_count == 1:
         write(node)
     assert_recovers(node, node.read_all())
 
 
+@pytest.mark.fails_without("unjournaled-gap")
 @pytest.mark.parametrize("gap_count", [1, 2])
 @pytest.mark.usefixtures("_both_gap_formats")
 def test_a_gap_is_recorded_before_it_counts(node, batch, gap_count):
@@ -242,6 +256,7 @@ def test_a_gap_is_recorded_before_it_counts(node, batch, gap_count):
     assert_recovers(node, node.read_all())
 
 
+@pytest.mark.fails_without("unjournaled-transaction")
 def test_the_first_transaction_is_recorded_before_it_counts(node):
     data = build_batch(
         [(1_000, None, b"v", [])], producer_id=7, producer_epoch=0, base_sequence=0, is_transactional=True
@@ -252,6 +267,7 @@ def test_the_first_transaction_is_recorded_before_it_counts(node):
     assert read_checked(node.disk, node.directory, PARTITION_METADATA_FILE).get("transactions_from") == 8
 
 
+@pytest.mark.fails_without("entry-checksum")
 @pytest.mark.parametrize("how", ["flip", "cut"])
 def test_a_damaged_entry_is_not_written_over_an_intact_segment(node, how):
     expected = node.read_all()
@@ -272,6 +288,7 @@ def test_a_damaged_entry_ends_its_log_and_marks_it_torn(node):
     assert node.key in node.manager.torn.keys
 
 
+@pytest.mark.fails_without("replay-sync")
 @pytest.mark.parametrize("end", ["checkpoint", "shutdown", "crash"])
 def test_a_quarantined_log_keeps_its_entries_for_the_recheck(node, end):
     expected = node.read_all()
@@ -291,6 +308,7 @@ def test_a_quarantined_log_keeps_its_entries_for_the_recheck(node, end):
     assert node.read_all() == expected
 
 
+@pytest.mark.fails_without("write-back-before-recheck")
 def test_a_sync_that_fails_during_a_recheck_loses_no_entries(node):
     expected = node.read_all()
     node.log.fail(CorruptLog("cannot read"))
@@ -438,6 +456,8 @@ class ObservedLock:
     __enter__, __exit__ = acquire, release
 
 
+@pytest.mark.fails_without("write-error-of-a-fence")
+@pytest.mark.fails_without("write-error-of-a-flush")
 @pytest.mark.parametrize("rival", ["flush", "flush after a recheck", "fence", "close"])
 def test_entries_stay_if_another_thread_has_received_the_write_error(storage, monkeypatch, rival):
     """Linux reports a write error to a new descriptor only if no sync has received it yet."""
@@ -510,6 +530,7 @@ STEPS = {
 }
 
 
+@pytest.mark.fails_without("write-back-before-fence")
 @pytest.mark.parametrize("step", STEPS)
 def test_a_crash_at_any_disk_operation_leaves_the_log_as_before_or_after(storage, step):
     def prepared():

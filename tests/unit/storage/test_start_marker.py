@@ -58,6 +58,7 @@ def test_a_log_of_an_earlier_release_gets_its_marker(filled):
         filled.lose_power()
 
 
+@pytest.mark.fails_without("start-marker-without-boot-file")
 def test_a_lost_boot_file_does_not_hide_a_lost_segment(filled):
     filled.kill()
     filled.disk.remove(f"{filled.root}/{BOOT_FILE}")

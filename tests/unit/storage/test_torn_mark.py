@@ -62,6 +62,7 @@ def test_the_mark_ends(corrupt, action):
     assert corrupt.open().torn.end_offsets() == {}
 
 
+@pytest.mark.fails_without("clean-stop-needs-checkpoints")
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_a_clean_stop_verifies_no_log_without_the_checkpoints(storage, is_lost):
     storage.append(3)

@@ -107,6 +107,7 @@ def test_an_index_that_says_nothing_is_made_again(storage: Any, damage: str) -> 
     assert found(storage) == aborted
 
 
+@pytest.mark.fails_without("indexes-show-transactions")
 @pytest.mark.parametrize("is_missing", [False, True])
 def test_aborted_transactions_survive_the_loss_of_the_partition_file(storage, is_missing):
     aborted = fill(storage)

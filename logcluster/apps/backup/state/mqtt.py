@@ -117,6 +117,7 @@ class ShardTranslation:
                     self._connected.add(records.number_of(key))
                 return record._replace(owner=None, will=None, changed_at_ms=self._wall_ms)
             case InboxRecord() if records.number_of(key) in self._connected:
+                # ablation restore-mqtt-unacknowledged: record._replace(unfinished=())
                 return record._replace(repeat_end=record.tail)
             case CursorsRecord():
                 return record._replace(cursors=tuple(self._cursors(record.cursors)))

@@ -129,6 +129,7 @@ class Translation:
         if history.page and record.queue == self._entity:
             page = page_below(history, restored.end_offset, gain_ms)
             return None if page is None else HistoryRecord(name, record.offset, page)
+        # ablation restore-queue-histories: True
         if record.queue != self._entity or record.offset in self._sent or record.offset >= restored.end_offset:
             return None
         if (transaction := history.transaction) is not None:
@@ -185,12 +186,14 @@ def _clamped(progress: QueueProgress, end_offset: int) -> QueueProgress:
     """The progress without workers and dead letters in flight, and with no claim about offsets from `end_offset` on."""
     flags = progress.finished.flags()[: max(0, end_offset - progress.start_offset)]
     return QueueProgress(
+        # ablation restore-redelivers: min(max(progress.start_offset, progress.reserved_offset), end_offset)
         start_offset=min(progress.start_offset, end_offset),
         finished=FinishedOffsets.of_flags(flags),
         taken_ahead=progress.taken_ahead and progress.taken_ahead.below(end_offset),
         rejected_offsets=tuple(offset for offset in progress.rejected_offsets if offset < end_offset),
         first_partition_count=progress.first_partition_count,
         reserved_offset=min(progress.reserved_offset, end_offset),
+        # ablation restore-queue-leases: b""
         leases=runs_below(progress.leases, end_offset),
         message_ttl_ms=progress.message_ttl_ms,
     )

@@ -109,6 +109,7 @@ class GroupForwarder:
             LogClusterError: the coordinator rejected the request, or no coordinator was found.
         Cancellation: the offsets may have been committed.
         """
+        # ablation forwarded-commit-is-checked: skip
         request = replace(request, sequence=request.sequence or FORWARDED)
         coordinator = await self._find_coordinator(request.group)
         if self._pauses.is_recovering():

@@ -396,6 +396,7 @@ class LocalTransactionHost(Listener):
                 if served.index == shard.partition and served.leader is not None:
                     self._leaders[shard] = served.leader
                     for key, held in served.held.items():
+                        # ablation ends-across-failovers: False
                         if held.entity.is_ending:
                             self._begin(shard, key, held.entity.open)
 

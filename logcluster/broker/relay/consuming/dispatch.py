@@ -99,6 +99,7 @@ class Dispatch:
         if holding not in self.consumers:
             return
         subscriber = holding.subscriber
+        # ablation credit-counts-sent: holding.limit
         left = holding.limit - holding.sent_count
         credit = max(0, left) if subscriber.is_attached and not subscriber.is_stalled else 0
         if credit < self.consumers.credit_of(holding):

@@ -121,6 +121,7 @@ class Lifetimes:
         elif topic_id in self._closed and topic_id in self._lifetimes:
             self._closed.remove(topic_id)
             self.use(topic_id)
+            # ablation restore-queue-grace: skip
             self.doubt(topic_id)
 
     def on_worker_left(self, group: str, is_lost: bool) -> None:
@@ -158,6 +159,7 @@ class Lifetimes:
         remaining_ms = lifetime.doubt_until_ms - self._environment.clock.monotonic_ms()
         if remaining_ms > 0:
             self.check_in(topic_id, remaining_ms)
+        # ablation unused-queue-grace: False
         return remaining_ms > 0
 
     def use(self, topic_id: TopicId, duration_ms: int = 0) -> None:
@@ -205,6 +207,7 @@ class Lifetimes:
 
     def _is_closed(self, topic_id: TopicId) -> bool:
         topic = self._environment.loader.image.topics.get(topic_id)
+        # ablation standby-queue-grace: topic is not None and bool(topic.config.get("restore.id"))
         return topic is not None and bool(topic.config.get("restore.id") or standby_source_of(topic))
 
     def _is_current(self, check_ms: int, topic_id: TopicId) -> bool:

@@ -164,6 +164,7 @@ class Removal:
         """Delete the queue, which looks unused, unless that must wait. Every automatic deletion comes through here."""
         if self._lifetimes.is_in_doubt(self._topic_id):
             return
+        # ablation letters-before-deletion: self._users.is_consumer_arriving or self._is_in_use()
         if await self.count_letters(letters_wait_ms) or self._users.is_consumer_arriving or self._is_in_use():
             self._lifetimes.check_in(self._topic_id, RETRY_MS)
             return

@@ -476,6 +476,7 @@ class ServedQueue:
         unconfirmed = self._unconfirmed
         if unconfirmed and self._dispatch is not None:
             written_change = self._dispatch.stock.core.written_change
+            # ablation flush-after-store: unconfirmed
             while unconfirmed and unconfirmed[0][0] <= written_change:
                 _, subscriber, sequence = unconfirmed.popleft()
                 subscriber.send(Event.KIND_RESULT, sequence=sequence)

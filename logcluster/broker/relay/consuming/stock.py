@@ -209,6 +209,7 @@ class Stock:
             for part, delivery_count in by_delivery_count(acquired, offsets):
                 counts.update(dict.fromkeys(part, delivery_count))
         window_count = core.held_count(self._session_id) + credit
+        # ablation redelivery-reservation: skip
         core.relayed.reserve(offsets[-1], min(max(2 * window_count, RESERVED_AHEAD_MIN), RESERVED_AHEAD_MAX))
         core.relayed.pass_held(self._environment.clock.monotonic_ms())
         self.taking_count = len(offsets)
@@ -220,6 +221,7 @@ class Stock:
         else:
             if left:
                 await self.settle({offset: counts[offset] for offset in left}, GIVE_BACK)
+            # ablation redelivery-reservation: False
             if not self.core.relayed.is_reserved(offsets[-1]):
                 await self.until(lambda: self.core.relayed.is_reserved(offsets[-1]))
         finally:

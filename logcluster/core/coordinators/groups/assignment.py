@@ -277,6 +277,7 @@ def reconcile(
     revoking = {
         partition: epoch for partition, epoch in current.revoking.items() if owned is None or partition in owned
     }
+    # ablation two-step-revocation: skip
     revoking.update(
         (partition, epoch) for partition, epoch in current.assigned.items() if partition not in target.partitions
     )
@@ -334,6 +335,7 @@ def lead(
             the member does not say, and is taken at its word.
     """
     current = draft.group.currents[member_id]
+    # ablation owned-of-the-newest-assignment: False
     if version is not None and version != current.version:
         owned = None
     holders = draft.group.holders
@@ -342,6 +344,7 @@ def lead(
         draft.group.targets[member_id],
         target_epoch=draft.value.assignment_epoch,
         owned=owned,
+        # ablation partition-is-free-first: lambda partition: True
         is_free=lambda partition: holders.get(partition, member_id) == member_id,
     )
     if value is not current:

@@ -114,6 +114,7 @@ def sync(group: Group, request: SyncGroup, context: Context) -> Result[GroupStat
     if group.rounds.round is not None:
         raise _join_again(group)
     if not _is_assigned(group):
+        # ablation classic-leader-assigns: True
         if member_id == generation.leader_id:
             return _assign(group, request, generation, context)
         return Result(response=None, on_appended=partial(_wait, group, request))
@@ -337,6 +338,7 @@ def check_committer(group: Group, request: CommitOffsets) -> None:
                 member_count=group.member_count,
             )
         return
+    # ablation classic-commit-fence: skip
     _generation(group, request.member_id or "", request.instance_id, request.member_epoch)
     if request.transaction is None and group.rounds.round is None and not _is_assigned(group):
         raise _join_again(group)

@@ -369,6 +369,7 @@ def complete(group: Group, context: Context) -> Result[GroupStateRecord, None]:
         reason=present.reason,
     )
     epoch = draft.value.group_epoch + 1
+    # ablation classic-new-assignment: first draft.set_value(replace(draft.value, assignment_epoch=epoch))
     draft.set_value(replace(draft.value, group_epoch=epoch, empty_since_ms=None, topics={}, generation=generation))
 
     def on_appended() -> None:

@@ -75,6 +75,7 @@ class Rounds:
         if self.round is None:
             return None
         is_complete = not self.promised and all(member_id in self.round.joined for member_id in members)
+        # ablation classic-round-is-whole: first is_complete = bool(self.round.joined)
         return min(self.round.not_before_ms, self.round.deadline_ms) if is_complete else self.round.deadline_ms
 
     def next_deadline_ms(self, members: Collection[str]) -> int | None:

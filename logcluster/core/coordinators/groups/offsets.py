@@ -131,6 +131,7 @@ def _committer(group: Group, request: CommitOffsets) -> CurrentValue | None:
         return None
     current = group.currents.get(request.member_id)
     if current is None:
+        # ablation commit-by-members-only: return None
         raise UnknownMemberId(f"group {group.name!r} has no member {request.member_id}", member_id=request.member_id)
     return current
 
@@ -138,6 +139,7 @@ def _committer(group: Group, request: CommitOffsets) -> CurrentValue | None:
 def _check_order(group: Group, request: CommitOffsets) -> None:
     """A request that was held up on its way must not undo what the same member has committed since."""
     session = None if request.member_id is None else group.sessions.get(request.member_id)
+    # ablation commit-order: False
     if session is not None and 0 < request.sequence < session.commit_sequence:
         raise StaleMemberEpoch(
             f"commit {request.sequence} of member {request.member_id} arrived after its later commit "
@@ -150,6 +152,7 @@ def _rewinds(group: Group, records: list[OffsetRecord | PendingOffsetRecord]) ->
         value = record.value.offset if isinstance(record.value, PendingOffsetValue) else record.value
         committed = group.offsets.get(record.partition)
         if value is not None and committed is not None and value.offset < committed.offset:
+            # ablation commit-after-rewind: skip
             return True
     return False
 
@@ -189,6 +192,7 @@ def _commit_one(
 ) -> OffsetRecord | PendingOffsetRecord:
     partition, topic = locate(item.topic, item.topic_id, item.partition, context.topics)
     if current is not None:
+        # ablation commit-fence: skip
         _check_fence(partition, topic, current, request.member_epoch)
     if request.sequence == FORWARDED:
         _check_not_overtaken(group, request, partition, item.offset)
@@ -299,6 +303,7 @@ def fetch(group: Group, request: FetchOffsets, topics: Topics) -> Result[GroupSt
             found += [item for item in first_offsets(group) if _is_known(item, topics)]
     else:
         found = [_fetch_one(group, *wanted, topics) for wanted in request.partitions]
+    # ablation stable-offsets: False
     if request.require_stable:
         found = [_refuse_unstable(group, item) for item in found]
     return Result(response=tuple(found))

@@ -151,6 +151,7 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
 
 
 def _check_epoch(value: StateValue | None, leader_epoch: int) -> None:
+    # ablation queue-fencing: False
     if value is not None and leader_epoch < value.leader_epoch:
         probe("queues.leader.fenced")
         raise FencedQueueState(
@@ -165,6 +166,7 @@ def _check_write(value: StateValue | None, leader_epoch: int, version: int) -> S
     if value is None:
         raise FencedQueueState("the queue state was deleted and must be read again")
     is_next = version == value.version + 1
+    # ablation queue-fencing: False
     if leader_epoch != value.leader_epoch or not (is_next or (value.is_written and version == value.version)):
         raise FencedQueueState(
             f"version {version} of leader epoch {leader_epoch} does not follow version {value.version} of leader "

@@ -93,7 +93,12 @@ class ScheduleCoordinator(Coordinator[Timeline, TimelineRecord]):
         stored = _stored(timeline, look)
         if stored is None:
             return Result(response=None)
-        new = {key: content for key, content in records if timeline.recent.resolve(key, stored) is None}
+        new = {
+            key: content
+            for key, content in records
+            # ablation schedule-memory: not isinstance(timeline.recent.resolve(key, stored), bytes)
+            if timeline.recent.resolve(key, stored) is None
+        }
         if len(new) < len(records):
             probe("schedules.schedule.repeated")
         if not new:
@@ -120,6 +125,7 @@ class ScheduleCoordinator(Coordinator[Timeline, TimelineRecord]):
         cancelled: dict[bytes, int] = {}
         for key in keys:
             state = timeline.recent.resolve(key, stored)
+            # ablation schedule-on-its-way: False
             if key in flying:
                 probe("schedules.cancel.too_late")
                 answers.append(False)

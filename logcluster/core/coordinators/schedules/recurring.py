@@ -132,6 +132,7 @@ def create(
         progress = Progress(created_version=version, passed_ms=passed_ms)
     else:
         probe("schedules.recurring.replaced")
+        # ablation recurring-replace: before
         progress = advance(before, old, timetables, wall_ms).progress
     next_ms = timetables(new).first_after(max(wall_ms, progress.passed_ms))
     progress = progress._replace(version=version, next_ms=next_ms)
@@ -156,6 +157,7 @@ def restore(
 
 def is_outdated(creation: Creation, progress: Progress, wall_ms: int) -> bool:
     """Whether the schedule may have been changed or deleted since the sender of a request read it."""
+    # ablation recurring-version: abs(wall_ms - creation.read_at_ms) > READ_VALID_MS
     return creation.version != progress.version or abs(wall_ms - creation.read_at_ms) > READ_VALID_MS
 
 
@@ -220,6 +222,8 @@ def compose(
     keys = tuple(schedule_key(time_ms, bytes(ID_SIZE_BYTES)) for time_ms in times)
     cargo = Cargo(departure.destination, departure.definition.content)
     flight = Flight(*departure.producer, departure.due_ms, keys, cargo)
+    # ablation recurring-one-write: first timeline.replay(moved)
+    # ablation recurring-one-write: with records=(FlightRecord(timeline.name, flight),)
     return Result(records=(moved, FlightRecord(timeline.name, flight)), response=(flight, has_skipped))
 
 

@@ -98,6 +98,7 @@ class Timeline(Entity[TimelineRecord]):
 
     def on_loaded(self, now_ms: int) -> None:
         """Only counts and flight were read: what waits is in the store."""
+        # ablation schedule-flight: first self.flight = None
         self.read_to = FIRST_KEY if self.counts.pending else LAST_KEY
 
     def is_at_rest(self) -> bool:

@@ -234,6 +234,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
             is_part = False
         else:
             is_part = _with(current.groups, groups) == current.groups
+        # ablation announced-partitions-only: False
         if not is_part:
             probe("transactions.unannounced.refused")
             raise InvalidTransactionState("the producer has not added the partition or group to its open transaction")
@@ -270,7 +271,9 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
             LogClusterError: it is not the current transaction, see `_refusal`.
         """
         producer = entity.newest(transaction)
+        # ablation epoch-per-transaction: first if entity.is_ongoing: producer = entity.open.producer
         last = None if entity.value is None else entity.value.last
+        # ablation idempotent-end: False
         if last is not None and last.producer == producer and last.cause != "instance":
             return self._end_again(entity, last, outcome, new_producer_id)
         value = _current(entity, producer)
@@ -289,6 +292,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         probe("transactions.end.repeated")
         value = entity.value
         assert value is not None
+        # ablation aborted-stays-aborted: False
         if last.outcome != outcome:
             if last.cause != "producer":
                 raise _aborted(last)
@@ -359,6 +363,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
 
     def abort_because(self, entity: TransactionalId, value: IdValue, cause: EndCause) -> AnyResult:
         """Abort a transaction, or at least use its epoch up, otherwise than by its producer."""
+        # ablation aborted-epoch-is-over: self._end(entity, value, "abort", cause, _next_in_epoch(value.producer))
         value, records = self._end(entity, value, "abort", cause, _following(value.producer, None))
         return Result(records=(IdRecord(entity.name, value), *records), response=None)
 
@@ -370,6 +375,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         if value is None or transaction is None or entity.deadline_ms is None or entity.deadline_ms > now_ms:
             return Result(response=None)
         if entity.is_notified:
+            # ablation continued-transactions: False
             if transaction.continues:
                 probe("transactions.continued.given_up")
                 return self.abort_because(entity, value, "timeout")

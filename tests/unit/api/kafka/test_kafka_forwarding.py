@@ -225,6 +225,7 @@ async def test_a_commit_that_a_paused_broker_passes_on_lowers_no_offset(brokers:
     assert [known.offset for known in bench.group.offsets.values()] == [9]
 
 
+@pytest.mark.fails_without("commit-after-rewind")
 async def test_a_forwarded_commit_does_not_undo_a_later_one_that_moved_backward(brokers: Brokers) -> None:
     bench = brokers.groups.group("g")
     bench.gather("a")

@@ -45,6 +45,8 @@ async def send():
     return send_batch
 
 
+@pytest.mark.fails_without("reuse-fails-later-batches")
+@pytest.mark.fails_without("any-reused-sequence-fails")
 async def test_reuse_with_other_boundaries_fails_every_batch_in_flight(send):
     assert [await send(0, count=2), await send(2), await send(3)] == [UnknownProducerId.code] * 3
 

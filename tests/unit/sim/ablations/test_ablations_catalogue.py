@@ -1,24 +1,26 @@
-"""The catalogue as a whole: every ablation fits the product as it is, is fully described, and has a proof."""
+"""The catalogue as a whole: every ablation is fully described, and has marks that fit the product."""
 
 from __future__ import annotations
 
 import random
 import re
-from pathlib import Path
-from types import CodeType
 
 import pytest
+from directed_ablations import TESTS, directed_ablations
 
 from logcluster.check import checker
 from logcluster.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
 from logcluster.check.sqs_book import ANOMALIES as SQS_ANOMALIES
 from logcluster.sim import ablations
 from logcluster.sim.ablations import ABLATIONS, DORMANT, Ablation
-from logcluster.sim.ablations.editing import Patch
+from logcluster.sim.ablations.marks import find_marks
 from logcluster.sim.ablations.profiles import PROFILES, draw_profile_plan
 from logcluster.sim.backup.workload import ANOMALIES as BACKUP_ANOMALIES
+from logcluster.sim.cores.raft_seeds import RAFT_ABLATIONS
+from logcluster.sim.cores.replication_ablations import MARKS, REPLICATION_ABLATIONS
 from logcluster.sim.faults.plan import Plan
 from logcluster.sim.invariants.catalogue import INVARIANTS
+from logcluster.sim.scenarios import SCENARIOS
 from logcluster.sim.standby.book import ANOMALIES as STANDBY_ANOMALIES
 from logcluster.sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
 from logcluster.sim.workload.jobs import ANOMALIES as JOB_ANOMALIES
@@ -40,19 +42,28 @@ LIVENESS = {
 """Findings of a run that no catalogue of checks lists."""
 
 
-def does(code: CodeType) -> tuple[object, ...]:
-    return code.co_code, code.co_consts, code.co_names
+def test_marks_and_their_uses_match() -> None:
+    in_tests = re.compile(r'\b(?:disabled|proves|proves_async)\(\s*"([a-z0-9]+(?:-[a-z0-9]+)+)"')
+    used = {
+        *EVERY,
+        *(scenario.ablation for scenario in SCENARIOS.values()),
+        *RAFT_ABLATIONS,
+        *(mark for name in REPLICATION_ABLATIONS for mark in MARKS.get(name, (name,))),
+        *directed_ablations(),
+        *(name for path in TESTS.rglob("test_*.py") for name in in_tests.findall(path.read_text(encoding="utf-8"))),
+    }
+    assert used - find_marks().keys() == set(), "these ablations have no mark"
+    assert find_marks().keys() - used == set(), "nothing runs these marks"
 
 
-@pytest.mark.parametrize("ablation", CASES)
-def test_patch_changes_the_code_and_restores_it(ablation: Ablation) -> None:
-    assert isinstance(ablation.patch, Patch)
-    functions = ablation.patch.functions
-    before = [function.__code__ for function in functions]
-    with ablations.apply(ablation.name):
-        for function, code in zip(functions, before, strict=True):
-            assert does(function.__code__) != does(code)
-    assert [function.__code__ for function in functions] == before
+@pytest.mark.parametrize("name", find_marks())
+def test_marks_fit_the_code(name: str) -> None:
+    with ablations.disabled(name):  # raises if a mark does not compile, uses an unknown name or changes nothing
+        pass
+
+
+def test_a_scenario_detects_each_dormant_ablation() -> None:
+    assert DORMANT.keys() <= {scenario.ablation for scenario in SCENARIOS.values()}
 
 
 @pytest.mark.parametrize("ablation", CASES)
@@ -94,15 +105,3 @@ def test_names_are_unique_and_areas_are_complete() -> None:
     assert {ablation.name for ablation in areas} == set(EVERY)
     assert len(ABLATIONS) >= 40
     assert all(ablation.dormant for ablation in DORMANT.values()) and not ABLATIONS.keys() & DORMANT.keys()
-
-
-def test_an_unknown_name_is_refused() -> None:
-    with pytest.raises(KeyError):
-        ablations.apply("no-such-safeguard")
-
-
-def test_every_ablation_is_proved_to_take_its_safeguard_away() -> None:
-    folder = Path(__file__).parent
-    text = "".join(path.read_text(encoding="utf-8") for path in sorted(folder.glob("test_ablations_*.py")))
-    proved = set(re.findall(r'proves(?:_async)?\(\s*"([a-z-]+)"', text))
-    assert proved == set(EVERY)

@@ -39,6 +39,7 @@ from logcluster.runtime.disk import InlineDisk
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2
+from logcluster.wire.replica_messages import has_fixed_fields
 
 
 def test_fsync_before_ack() -> None:
@@ -250,9 +251,12 @@ async def subscribe(partition: Partition, *, position: int, last_epoch: int, lea
     )
     stream = Stream()
     await feed_to(partition, stream).take(replication_pb2.ReplicateRequest(subscribe=[request], credit_bytes=1 << 20))
+    stream.fill()  # the greeting
     stream.fill()
-    message = replication_pb2.ReplicateResponse.FromString(stream.sent[0])
-    return any(answer.HasField("diverging_epoch") for answer in message.partitions)
+    messages = [
+        replication_pb2.ReplicateResponse.FromString(sent) for sent in stream.sent if not has_fixed_fields(sent)
+    ]
+    return any(answer.HasField("diverging_epoch") for message in messages for answer in message.partitions)
 
 
 def led_with_epoch_two() -> Partition:
@@ -273,7 +277,7 @@ async def test_reports_after_agreement() -> None:
         assert partition.leader is not None
         return partition.leader.remotes[2].reported_offset == 0
 
-    await proves_async("reports-after-agreement", is_kept)
+    assert await is_kept()
 
 
 async def test_truncation_before_data() -> None:

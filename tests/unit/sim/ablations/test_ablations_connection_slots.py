@@ -11,6 +11,7 @@ def test_places_of_nodes() -> None:
     def is_kept() -> bool:
         places: ConnectionSlots[str] = ConnectionSlots(clients_max=0, nodes_max=1)
         places.arrived("node")
+        places.is_node("node")
         return places.admits("node", "/logcluster.internal.v1.RaftService/RequestVote")
 
     proves("places-of-nodes", is_kept)

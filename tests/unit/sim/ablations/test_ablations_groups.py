@@ -16,7 +16,6 @@ from support.sim.ablations_support import proves, proves_async
 
 from logcluster.client.fetching.deliveries import Deliveries
 from logcluster.client.fetching.subscription import PartitionState
-from logcluster.client.group.background_heartbeat import BackgroundHeartbeat, LastHeartbeat
 from logcluster.client.group.commits import Commits, Position
 from logcluster.client.group.membership import AssignedPartition, MemberOptions, Membership
 from logcluster.model.errors import LogClusterError
@@ -164,14 +163,6 @@ async def test_a_commit_that_waited_is_of_the_membership_in_which_its_records_we
 
 def test_what_a_read_gathers_is_not_done() -> None:
     proves("commit-what-was-handed-out", lambda: commit_limit(has_arrived=False) == 5)
-
-
-def test_a_loop_that_stands_still_is_noticed_beside_it() -> None:
-    clock = cast(Any, SimpleNamespace(monotonic_ms=lambda: 60_000))
-    application = cast(Any, SimpleNamespace(loop_silent_ms=50_000))
-    keeper = BackgroundHeartbeat(application, clock=clock, connect=cast(Any, None), where=str)
-    said = LastHeartbeat(groups_pb2.HeartbeatRequest(member_id="a"), groups_pb2.HeartbeatRequest(), interval_ms=3_000)
-    proves("heartbeats-beside-the-loop", lambda: keeper._is_due(said))
 
 
 # -- coordinators ----------------------------------------------------------------------------------------------------

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-from types import SimpleNamespace
 from typing import Any, cast
 
-import pytest
 from support.broker.partitions import FakeStream
 from support.sim.ablations_support import (
     ControllerBench,
@@ -20,14 +18,12 @@ from support.sim.ablations_support import (
 )
 
 from logcluster.broker.controller.driver import ControllerDriver
-from logcluster.broker.raft.ports import Leadership
-from logcluster.broker.replication.new_logs import NewLogs
-from logcluster.broker.replication.role_changes import RoleChanges
-from logcluster.broker.replication.stream import ReplicaStream
+from logcluster.broker.raft.ports import CommittedEntry, Leadership
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, change_partition, elect
 from logcluster.core.controller.requests import RegisterBroker
-from logcluster.core.metadata.image import EMPTY
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
+from logcluster.core.metadata.records import FeatureLevelRecord
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.effects import Persist
@@ -44,15 +40,10 @@ from logcluster.core.raft.messages import (
     VoterId,
 )
 from logcluster.core.raft.node import RaftNode
-from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import LeaderEpochHistory
-from logcluster.node.quorum import raft_config
 from logcluster.runtime.clock import SystemClock
-from logcluster.runtime.disk import InlineDisk
-from logcluster.runtime.scope import TaskScope
-from logcluster.sim import ablations
 from logcluster.storage.raft_store import RaftStore
-from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2
+from logcluster.wire.records import encode_batch
 
 DISK = b"d" * 16
 
@@ -90,46 +81,6 @@ def test_epoch_in_lookup_reply() -> None:
         return end == 10
 
     proves("epoch-in-lookup-reply", is_kept)
-
-
-def make_stream(identity: Any, scope: TaskScope) -> ReplicaStream:
-    identity.new_logs, identity.image = NewLogs(InlineDisk(), scope), EMPTY
-    return ReplicaStream(2, identity=identity, open_channel=lambda _: None, clock=SystemClock(), scope=scope)
-
-
-async def test_deposed_leader_stream() -> None:
-    async def is_kept() -> bool:
-        partition = make_partition()
-        async with TaskScope("test") as scope:
-            identity: Any = SimpleNamespace(
-                broker_id=1, broker_epoch=11, cluster_id="c", disk_room=DiskSpaceLevel.PLENTY
-            )
-            stream = make_stream(identity, scope)
-            partition.follow(registration(2, leader_epoch=1), stream)
-            handle = stream._request([], 0).subscribe[0].handle
-            partition.follow(registration(3, leader_epoch=2), FakeStream())
-            data = replication_pb2.PartitionData(handle=handle, batches=stamped(0, leader_epoch=1))
-            stream._on_data(data)
-        return partition.log.log_end_offset == 0
-
-    await proves_async("deposed-leader-stream", is_kept)
-
-
-async def test_a_stream_goes_on_without_the_fence() -> None:
-    """The ablation takes away the fence only: an answer that ends a subscription still ends it."""
-    with ablations.apply("deposed-leader-stream"):
-        partition = make_partition()
-        async with TaskScope("test") as scope:
-            identity: Any = SimpleNamespace(
-                broker_id=1, broker_epoch=11, cluster_id="c", disk_room=DiskSpaceLevel.PLENTY
-            )
-            stream = make_stream(identity, scope)
-            partition.follow(registration(2, leader_epoch=1), stream)
-            handle = stream._request([], 0).subscribe[0].handle
-            point = replication_pb2.DivergingEpoch(leader_epoch=0, end_offset=0)
-            data = replication_pb2.PartitionData(handle=handle, diverging_epoch=point)
-            stream._on_data(data)
-            assert not stream._by_handle and not stream._to_unsubscribe
 
 
 # -- changes of the in-sync set --------------------------------------------------------------------------------------
@@ -173,27 +124,6 @@ def test_new_epoch_after_restart() -> None:
         return bench.partition.leader_epoch > before.leader_epoch
 
     proves("new-epoch-after-restart", is_kept)
-
-
-async def test_new_epoch_after_restart_is_also_asked_of_the_broker() -> None:
-    async def is_kept() -> bool:
-        log = make_log()
-        log.append(stamped(0, leader_epoch=4))
-        partition = make_partition(log)
-        fake = SimpleNamespace(
-            _broker_id=1,
-            _broker_epoch=lambda: 11,
-            _replica_lag_time_ms_max=1000,
-            _active_broker_epochs={},
-            _impaired=[],
-            _isr_updates=SimpleNamespace(request=lambda _: None),
-            _events=SimpleNamespace(led=lambda _: None),
-            _hosted=SimpleNamespace(on_leadership=lambda _: None),
-        )
-        RoleChanges._lead(cast("RoleChanges", fake), partition, registration(1, leader_epoch=4))
-        return partition.leader is None
-
-    await proves_async("new-epoch-after-restart", is_kept)
 
 
 # -- elections -------------------------------------------------------------------------------------------------------
@@ -282,7 +212,8 @@ def request_of(broker_id: int) -> RegisterBroker:
 def test_feature_level_of_all() -> None:
     def is_kept() -> bool:
         bench = ControllerBench()
-        return bench.controller.upgrade_due({0: 2, 1: 2, 2: 2}) is None
+        bench.controller.replay([FeatureLevelRecord(feature_level=FEATURE_LEVEL_MIN)], index=bench.index + 1, term=1)
+        return bench.controller.upgrade_due(dict.fromkeys(range(3), FEATURE_LEVEL_MIN)) is None
 
     proves("feature-level-of-all", is_kept)
 
@@ -298,6 +229,9 @@ async def test_commit_before_answer() -> None:
             random=random.Random(1),
         ) as driver:
             driver.attach(quorum)
+            level = FeatureLevelRecord(feature_level=FEATURE_LEVEL_MAX)
+            payload = encode_batch([level], feature_level=FEATURE_LEVEL_MAX)
+            driver.on_committed([CommittedEntry(index=1, term=1, payload=payload)])
             driver.on_leadership(Leadership(term=1, leader_id=1, is_leader=True))
             answer = driver.submit_nowait(request_of(7))
             is_answered = answer.done()
@@ -313,8 +247,8 @@ class FakeQuorum:
     is_leader = True
     leader_id = 1
     term = 1
-    applied_index = 0
-    last_log_index = 0
+    applied_index = 1
+    last_log_index = 1
     is_transferring = False
     voters = ()
 
@@ -326,49 +260,6 @@ class FakeQuorum:
 
 
 # -- quorum ----------------------------------------------------------------------------------------------------------
-
-
-def raft_config_of_a_node() -> RaftConfig:
-    config = SimpleNamespace(
-        node=SimpleNamespace(id=1),
-        quorum=SimpleNamespace(election_timeout_ms=600, heartbeat_interval_ms=50, trailing_entries=1000, standby=False),
-        voter_endpoints=dict,
-    )
-    return raft_config(cast("Any", config), directory_id=DISK)
-
-
-CORE = [
-    "vote-persistence",
-    "log-freshness",
-    "own-term-commit",
-    "append-durability",
-    "resigned-restart",
-    "single-changes",
-    "own-term-change",
-]
-
-
-@pytest.mark.parametrize("name", CORE)
-def test_settings_of_the_core(name: str) -> None:
-    """What each setting takes away is shown in the tests of the core."""
-
-    def is_on() -> bool:
-        return name not in raft_config_of_a_node().ablations
-
-    if name == "vote-persistence":
-        proves("vote-persistence", is_on)
-    elif name == "log-freshness":
-        proves("log-freshness", is_on)
-    elif name == "own-term-commit":
-        proves("own-term-commit", is_on)
-    elif name == "append-durability":
-        proves("append-durability", is_on)
-    elif name == "single-changes":
-        proves("single-changes", is_on)
-    elif name == "own-term-change":
-        proves("own-term-change", is_on)
-    else:
-        proves("resigned-restart", is_on)
 
 
 def test_quorum_store_sync() -> None:

@@ -160,7 +160,7 @@ async def test_topic_id_in_directories() -> None:
         assert log.topic_id == OTHER_ID
         return log.log_end_offset == 0
 
-    await proves_async("topic-id-in-directories", is_kept)
+    assert await is_kept()
 
 
 async def test_deletion_by_tombstone() -> None:
@@ -241,4 +241,4 @@ def test_full_follower_leaves() -> None:
         leader.on_append(1, 0)
         return leader.propose(0) is not None
 
-    proves("full-follower-leaves", is_kept)
+    assert is_kept()

@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any
-
 from support.broker.transaction_broker import Broker
 from support.core.group_bench import Bench as GroupBench
 from support.core.transaction_bench import Bench
 from support.sim.ablations_support import make_partition, proves, proves_async
 
-from logcluster.broker.coordinators.transactions.host import LocalTransactionHost
 from logcluster.model.errors import LogClusterError, TransactionAborted, UnstableOffsetCommit
-from logcluster.model.ids import TopicPartition
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.record.builder import build_batch
 from logcluster.record.header import read_header
@@ -110,17 +105,3 @@ def test_a_follower_knows_what_is_open() -> None:
         return 7 in replica.producers.transactions.open
 
     proves("transactions-on-followers", is_kept)
-
-
-def test_the_next_coordinator_goes_on_telling() -> None:
-    def is_kept() -> bool:
-        told: list[Any] = []
-        host: Any = object.__new__(LocalTransactionHost)
-        held = {"payments": SimpleNamespace(entity=SimpleNamespace(is_ending=True, open="what is open"))}
-        host._runtime = SimpleNamespace(shards=[SimpleNamespace(index=0, leader=object(), held=held)])
-        host._leaders = {}
-        host._begin = lambda *what: told.append(what)
-        host.on_state(TopicPartition("__transaction_state", 0), "active")
-        return bool(told)
-
-    proves("ends-across-failovers", is_kept)

@@ -90,7 +90,7 @@ def test_brokers_take_them_in_turns(name: str, monkeypatch: pytest.MonkeyPatch) 
 )
 def test_a_turn_that_is_too_long_is_found(safeguard: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(expensive, "EXPENSIVE_NAMES", (name,))
-    with ablations.apply(safeguard):
+    with ablations.disabled(safeguard):
         _, invariants = run(1_000)
     assert "turn-too-long" in {finding.name for finding in invariants.findings}
 
