@@ -18,7 +18,6 @@ from typing import Final
 from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
-from logcluster.core.metadata.feature_levels import UNCLEAN_EPOCH_LEVEL
 from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY, OWNER_KEY, group_config_bytes
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
@@ -558,7 +557,7 @@ class MetadataDraft:
             record.partition_epoch,
             record.recovering,
             assigned.move,
-            record.leader_epoch if is_unclean and self._feature_level >= UNCLEAN_EPOCH_LEVEL else before.unclean_epoch,
+            record.leader_epoch if is_unclean else before.unclean_epoch,
         )
         partitions[record.partition] = after
         self._changes.note(before, after)

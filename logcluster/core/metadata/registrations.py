@@ -79,7 +79,7 @@ class PartitionRegistration:
     is_recovering: Final[bool]
     move: Final[PartitionMove | None] = None
     unclean_epoch: Final[int] = 0
-    """The leader epoch of the last unclean election at feature level 4 or higher; 0 if there was none."""
+    """The leader epoch of the last unclean election; 0 if there was none, or a snapshot below level 4 covers it."""
 
     @property
     def history_epoch(self) -> int:
