@@ -13,6 +13,7 @@ import boto3
 import httpx
 import pika
 from botocore.config import Config
+from compatibility.commands import ADMIN
 from mns.account import Account
 from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion, MQTTProtocolVersion
@@ -23,17 +24,27 @@ import logcluster
 from logcluster.testing import SyncCluster
 from logcluster.testing.registry import running_registry
 
-ADMIN = {"user": "admin", "password": "the password of admin"}
 DEVICE = {"user": "device", "password": "the\N{NO-BREAK SPACE}password of device"}
 """SASLprep changes this password, so its verifier has two forms."""
 PATIENCE_S = 30
+SOON_S = 90
+"""What lasts this long is still running when the brokers end, and is over when the tests open their data."""
+LONG_S = 43_200
+"""What lasts this long is still running in the tests."""
 
 
-def amqp(cluster: SyncCluster) -> pika.BlockingConnection:
-    """A connection to the virtual host `shop`."""
-    credentials = pika.PlainCredentials(ADMIN["user"], ADMIN["password"])
+def wait_until(is_reached: Callable[[], object]) -> None:
+    deadline_s = time.monotonic() + PATIENCE_S
+    while not is_reached():
+        assert time.monotonic() < deadline_s, f"not reached within {PATIENCE_S} s"
+        time.sleep(0.05)
+
+
+def amqp(cluster: SyncCluster, host: str = "shop", login: dict[str, str] = ADMIN) -> pika.BlockingConnection:
+    """A connection to a virtual host."""
+    credentials = pika.PlainCredentials(login["user"], login["password"])
     port = cluster.node(0).ports.amqp
-    return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port, "shop", credentials, heartbeat=0))
+    return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port, host, credentials, heartbeat=0))
 
 
 def take(channel: Any, queue: str) -> tuple[Any, Any, bytes]:
@@ -83,7 +94,14 @@ class Device:
     """An MQTT client without a thread, which acknowledges no QoS 1 message by itself. A name makes it persistent."""
 
     def __init__(
-        self, cluster: SyncCluster, name: str, *, version: int = 5, login: dict[str, str] = ADMIN, will_delay_s: int = 0
+        self,
+        cluster: SyncCluster,
+        name: str,
+        *,
+        version: int = 5,
+        login: dict[str, str] = ADMIN,
+        will_delay_s: int = 0,
+        is_bridge: bool = False,
     ) -> None:
         options: dict[str, Any] = {}
         self.paho = Client(
@@ -100,6 +118,8 @@ class Device:
             will = Properties(PacketTypes.WILLMESSAGE)
             will.WillDelayInterval = will_delay_s
             self.paho.will_set(f"wills/{name}", "gone", qos=1, retain=True, properties=will)
+        if is_bridge:
+            self.paho.enable_bridge_mode()
         self.paho.username_pw_set(login["user"], login["password"])
         replies: list[Any] = []
         messages: list[MQTTMessage] = []
@@ -134,8 +154,8 @@ class Device:
         self.paho.subscribe(topic_filter, qos)
         return self._reply()
 
-    def publish(self, topic: str, payload: str, *, retain: bool = False) -> None:
-        self.paho.publish(topic, payload, qos=1, retain=retain)
+    def publish(self, topic: str, payload: str, *, qos: int = 1, retain: bool = False) -> None:
+        self.paho.publish(topic, payload, qos=qos, retain=retain)
         assert not self._reply().is_failure
 
     def take(self, count: int) -> list[MQTTMessage]:

@@ -12,23 +12,25 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from compatibility import endings
+
 from logcluster.testing import Cluster
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 CLUSTER_ID = "stored-data"
+SETTINGS = {"data": {"segment_bytes_max": 16_384, "checkpoint_interval_ms": 3_600_000}}
+"""Without a checkpoint, the journal keeps all of its entries."""
 
 
-async def write(directory: Path, *, is_killed: bool) -> dict[str, Any]:
+async def write(directory: Path, ending: str) -> dict[str, Any]:
     """Fill a new cluster of one broker below `directory`, end it, and return what it held."""
-    cluster = Cluster(brokers=1, directory=directory, settings={"data": {"segment_bytes_max": 16_384}})
+    cluster = Cluster(brokers=1, directory=directory, settings=endings.settings_for(ending, SETTINGS))
     cluster.cluster_id = CLUSTER_ID
     async with cluster, cluster.client() as client:
         await fill(client)
         contents = await read(client)
-        if is_killed:
-            await cluster.kill(0)
-        else:
-            await cluster.stop(0)
+        await endings.prepare(ending, cluster.bootstrap)
+        await (cluster.kill(0) if endings.is_kill(ending) else cluster.stop(0))
     return contents
 
 
@@ -83,4 +85,4 @@ async def read(client: Any) -> dict[str, Any]:
 
 if __name__ == "__main__":
     target = Path(sys.argv[1])
-    print(json.dumps(asyncio.run(write(target, is_killed=sys.argv[2] == "killed")), ensure_ascii=False))
+    print(json.dumps(asyncio.run(write(target, sys.argv[2])), ensure_ascii=False))

@@ -12,6 +12,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from compatibility import endings
+
 from logcluster.testing import Cluster
 
 CLUSTER_ID = "stored-moves"
@@ -20,9 +22,10 @@ THROTTLE_BYTES_PER_SECOND = 1_024
 """The move would take more than an hour."""
 
 
-async def write(directory: Path, *, is_killed: bool) -> dict[str, Any]:
+async def write(directory: Path, ending: str) -> dict[str, Any]:
     """Start the decommission in a new cluster below `directory`, end the brokers, and return what was running."""
-    cluster = Cluster(brokers=1, directory=directory, settings={"node": {"machine": "machine-0"}})
+    settings = endings.settings_for(ending, {"node": {"machine": "machine-0"}})
+    cluster = Cluster(brokers=1, directory=directory, settings=settings)
     cluster.cluster_id = CLUSTER_ID
     async with cluster, cluster.client() as client, asyncio.timeout(60):
         await cluster.add()
@@ -33,9 +36,10 @@ async def write(directory: Path, *, is_killed: bool) -> dict[str, Any]:
         await client.admin.decommission_broker(1, throttle_bytes_per_second=THROTTLE_BYTES_PER_SECOND)
         while not await client.admin.list_moves():
             await asyncio.sleep(0.1)
+        await endings.prepare(ending, cluster.bootstrap)
         contents = await read(client)
         for broker_id in (1, 0):
-            await (cluster.kill(broker_id) if is_killed else cluster.stop(broker_id))
+            await (cluster.kill(broker_id) if endings.is_kill(ending) else cluster.stop(broker_id))
     return contents
 
 
@@ -54,4 +58,4 @@ async def read(client: Any) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    print(json.dumps(asyncio.run(write(Path(sys.argv[1]), is_killed=sys.argv[2] == "killed"))))
+    print(json.dumps(asyncio.run(write(Path(sys.argv[1]), sys.argv[2]))))

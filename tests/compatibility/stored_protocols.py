@@ -1,4 +1,4 @@
-"""The state that came with feature level 3: AMQP, MQTT, SQS, schemas, tiered storage, a backup and a standby.
+"""The state of AMQP, MQTT, SQS, schemas, tiered storage, a backup and a standby (release 0.13.0 and later).
 
 Run as a program, it writes the following with the installed version of the package, for `scripts/record-release`.
 `tests/e2e/test_released_protocols.py` opens them with the current version, and continues the unfinished work.
@@ -9,42 +9,39 @@ Run as a program, it writes the following with the installed version of the pack
 | `store` | Its object store, which the standby also uses |
 | `backup` | A backup of it |
 | `standby` | The data directory of its standby |
+
+From release 0.14.0 on, they also hold the state of `level_4.py`.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
-import os
-import subprocess
 import sys
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from compatibility import protocol_clients as clients
-from compatibility.protocol_clients import ADMIN, DEVICE, Device
+from compatibility import endings, level_4, protocol_clients as clients
+from compatibility.commands import ADMIN, run_command, start_command
+from compatibility.protocol_clients import DEVICE, LONG_S, SOON_S, Device, wait_until
 from mns.queue import Message, QueueMeta
 from pika import BasicProperties
 
 import logcluster.sync
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.testing import Cluster, SyncCluster
 
 SECRET = "the-secret-that-encrypts-the-recorded-access-keys"
-SOON_S = 90
-"""What lasts this long is still running when the brokers end, and is over when the tests open their data."""
-LONG_S = 43_200
-"""What lasts this long is still running in the tests."""
 TIERED = [b"%04d" % number * 1_000 for number in range(20)]
 CUSTOMER = '{"type":"record","name":"Customer","fields":[{"name":"name","type":"string"}]}'
 ORDER = '{"type":"record","name":"Order","fields":[{"name":"customer","type":"Customer"}%s]}'
 
 
-def cluster_in(directory: Path, name: str) -> SyncCluster:
-    """A cluster of one broker on `directory / name`, with the files that its commands need."""
-    for file, text in (("cluster.secret", SECRET), ("admin.password", ADMIN["password"])):
-        (directory / file).touch(0o600)
-        (directory / file).write_text(text)
+def cluster_in(directory: Path, name: str, ending: str = "stopped") -> SyncCluster:
+    """A cluster of one broker on `directory / name`, with its secret and its object store."""
+    (directory / "cluster.secret").touch(0o600)
+    (directory / "cluster.secret").write_text(SECRET)
     (directory / "store").mkdir(exist_ok=True)
     (directory / name / "node-0").mkdir(parents=True, exist_ok=True)
     (directory / name / "node-0" / "store").symlink_to(directory / "store")
@@ -53,50 +50,20 @@ def cluster_in(directory: Path, name: str) -> SyncCluster:
         "security": {"secret_file": str(directory / "cluster.secret")},
         # The data directory keeps this URL, which is valid wherever the archive is unpacked.
         "tiering": {"url": "file:///proc/self/cwd/store"},
-        "data": {"segment_bytes_max": 16_384},
+        # Without a checkpoint, the journal keeps all of its entries.
+        "data": {"segment_bytes_max": 16_384, "checkpoint_interval_ms": 3_600_000 if ending == "unplugged" else 5_000},
         "broker": {"retention_check_interval_ms": 200},
         **{section: {"partitions": 2} for section in ("groups", "transactions", "queues", "schedules", "mqtt")},
     }
-    cluster = Cluster(brokers=1, directory=directory / name, settings=settings)
+    cluster = Cluster(brokers=1, directory=directory / name, settings=endings.settings_for(ending, settings))
     cluster.cluster_id = f"stored-{name}"
     return SyncCluster(cluster)
 
 
-def start_command(directory: Path, cluster: SyncCluster, *arguments: str) -> subprocess.Popen[str]:
-    """Start a command as the administrator. Its paths are relative to `directory`."""
-    login = ["--bootstrap", cluster.bootstrap, "--user", ADMIN["user"], "--password-file", "admin.password"]
-    return subprocess.Popen(
-        [sys.executable, "-m", "logcluster", *arguments, *login, "-o", "json"],
-        cwd=directory,
-        env={**os.environ, "LOGCLUSTER_PROFILES_FILE": str(directory / "profiles.toml")},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-
-
-def run_command(directory: Path, cluster: SyncCluster, *arguments: str) -> Any:
-    """The JSON of a command, which must succeed."""
-    with start_command(directory, cluster, *arguments) as process:
-        try:
-            output, errors = process.communicate(timeout=120)
-        finally:
-            process.kill()
-    assert process.returncode == 0, errors + output
-    return json.loads(output)
-
-
-def wait_until(is_reached: Callable[[], object]) -> None:
-    deadline_s = time.monotonic() + clients.PATIENCE_S
-    while not is_reached():
-        assert time.monotonic() < deadline_s, f"not reached within {clients.PATIENCE_S} s"
-        time.sleep(0.05)
-
-
-def write(directory: Path, *, is_killed: bool) -> dict[str, Any]:
+def write(directory: Path, ending: str) -> dict[str, Any]:
     """Fill the folders below `directory`, and return what the tests cannot know in advance."""
     directory.mkdir(parents=True)
-    with cluster_in(directory, "primary") as primary, cluster_in(directory, "standby") as standby:
+    with cluster_in(directory, "primary", ending) as primary, cluster_in(directory, "standby", ending) as standby:
         for cluster in (primary, standby):
             with logcluster.sync.connect(cluster.bootstrap) as anonymous:
                 anonymous.admin.create_user(ADMIN["user"], ADMIN["password"])
@@ -109,10 +76,13 @@ def write(directory: Path, *, is_killed: bool) -> dict[str, Any]:
             facts["sqs"] = fill_sqs(primary, key)
             fill_mns(primary, key)
             connected = [fill_amqp(primary, client), fill_mqtt(primary, client)]
+            if FEATURE_LEVEL_MAX >= 4:
+                facts["level_4"] = level_4.fill(primary, client, connected)
+            asyncio.run(endings.prepare(ending, primary.bootstrap, **ADMIN))
             facts["backup_id"] = run_command(directory, primary, "backup", "create", "backup")["backup_id"]
-        follow(directory, primary, standby, is_killed=is_killed)
+        follow(directory, primary, standby, is_killed=endings.is_kill(ending))
         for cluster in (standby, primary):
-            cluster.kill(0) if is_killed else cluster.stop(0)
+            cluster.kill(0) if endings.is_kill(ending) else cluster.stop(0)
         del connected  # held until here, so that their messages stay unacknowledged
     assert time.time() < started_s + SOON_S, "too slow: leases and wills may have ended"
     return {**facts, "ended_ms": time.time_ns() // 1_000_000}
@@ -317,4 +287,4 @@ def fill_mqtt(cluster: SyncCluster, client: Any) -> Device:
 
 
 if __name__ == "__main__":
-    print(json.dumps(write(Path(sys.argv[1]), is_killed=sys.argv[2] == "killed"), indent=1))
+    print(json.dumps(write(Path(sys.argv[1]), sys.argv[2]), indent=1))

@@ -2,7 +2,7 @@
 
 Run as a program, it writes the directory with the installed version of the package, for `scripts/record-release`.
 `tests/e2e/test_released_versions.py` opens it with the current version, compares what `read` returns, and continues
-the unfinished work.
+the unfinished work. With the ending `backup`, it also writes a full and an incremental backup to the folder `backup`.
 """
 
 from __future__ import annotations
@@ -15,28 +15,32 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
+from compatibility import endings
+from compatibility.commands import ADMIN, run_command
+
 import logcluster
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.testing import Cluster
 
 CLUSTER_ID = "stored-state"
-ADMIN = {"user": "admin", "password": "the password of admin"}
 READER = {"user": "reader", "password": "the password of reader"}
 FINGERPRINT = "ab" * 32
 DAY_MS = 86_400_000
 SOON_MS = 20_000
 """Longer than writing the directory takes, so the broker ends before a timeout or a schedule is due."""
 SETTINGS = {
-    # The tail cache of 0.2.0 still serves what compaction has removed.
-    "data": {"segment_bytes_max": 16_384, "tail_cache_bytes_max": 0},
+    "data": {"segment_bytes_max": 16_384, "checkpoint_interval_ms": 100},
     "broker": {"compaction_check_interval_ms": 100},
     **{section: {"partitions": 2} for section in ("groups", "transactions", "queues", "schedules")},
 }
+if FEATURE_LEVEL_MAX == 2:  # the tail cache of 0.2.0 still serves what compaction has removed
+    SETTINGS["data"]["tail_cache_bytes_max"] = 0
 KEPT = {"retention.ms": "-1"}
 
 
-async def write(directory: Path, *, is_killed: bool) -> dict[str, Any]:
+async def write(directory: Path, ending: str) -> dict[str, Any]:
     """Fill a new cluster of one broker below `directory`, end it, and return what it held."""
-    cluster = Cluster(brokers=1, directory=directory, settings=SETTINGS)
+    cluster = Cluster(brokers=1, directory=directory, settings=endings.settings_for(ending, SETTINGS))
     cluster.cluster_id = CLUSTER_ID
     async with cluster:
         async with cluster.client() as anonymous:
@@ -48,14 +52,21 @@ async def write(directory: Path, *, is_killed: bool) -> dict[str, Any]:
             await client.admin.create_topic(topic, partitions=1, replication_factor=1, config=KEPT)
         await fill_rights(client)
         await fill_compacted(client)
+        if ending == "unplugged":  # a checkpoint would empty the journal
+            await client.admin.alter_settings(set={"data.checkpoint_interval_ms": str(DAY_MS)})
         await fill_transactions(client)
+        if ending == "backup":
+            await asyncio.to_thread(run_command, directory, cluster, "backup", "create", "backup")
         await fill_queue(client, unfinished)
         schedules = await fill_schedules(client)
         await leave_transaction_open(client, unfinished)
+        if ending == "backup":
+            await asyncio.to_thread(run_command, directory, cluster, "backup", "create", "backup")
+        await endings.prepare(ending, cluster.bootstrap, **ADMIN)
         contents = {"lasting": await read(client), "schedules": schedules}
         assert (await client.admin.transactions.describe("open"))[0].state == "ongoing"
         assert await values(client, "reminders") == []
-        await (cluster.kill(0) if is_killed else cluster.stop(0))
+        await (cluster.kill(0) if endings.is_kill(ending) else cluster.stop(0))
     return contents
 
 
@@ -152,10 +163,16 @@ async def values(client: Any, topic: str, isolation: str = "read_committed") -> 
 
 async def read(client: Any) -> dict[str, Any]:
     """The state that does not change as time passes."""
+    transactions = await client.admin.transactions.describe("finished", "open")
+    producer_ids = {facts.transactional_id: facts.producer_id for facts in transactions}
+    return {**await read_backed_up(client), "producer_ids": producer_ids}
+
+
+async def read_backed_up(client: Any) -> dict[str, Any]:
+    """The part of that state that a backup has too."""
     admin = client.admin
     async with client.consumer("table", start="earliest", until="end") as consumer:
         table = [[one.offset, one.key.decode(), one.value and one.value[:20].decode()] async for one in consumer]
-    transactions = await admin.transactions.describe("finished", "open")
     policy = await admin.describe_group_config("workers")
     return {
         "users": sorted([one.name, one.is_super, [*one.roles], [*one.mechanisms]] for one in await admin.users()),
@@ -169,7 +186,6 @@ async def read(client: Any) -> dict[str, Any]:
         "payments_uncommitted": await values(client, "payments", "read_uncommitted"),
         "outbox": await values(client, "outbox"),
         "billing": [one.offset for one in (await admin.groups.offsets("billing")).values()],
-        "producer_ids": {facts.transactional_id: facts.producer_id for facts in transactions},
         "prepared": sorted([one.token, one.record_count] for one in await admin.transactions.prepared()),
         "policy": {key: entry.value for key, entry in policy.items() if not entry.is_default},
         "dead_letters": [
@@ -179,9 +195,9 @@ async def read(client: Any) -> dict[str, Any]:
     }
 
 
-async def main(directory: Path, end: str) -> None:
+async def main(directory: Path, ending: str) -> None:
     """Print the contents and exit at once, so that the client's unfinished work is not cleaned up."""
-    print(json.dumps(await write(directory, is_killed=end == "killed"), indent=1), flush=True)
+    print(json.dumps(await write(directory, ending), indent=1), flush=True)
     os._exit(0)
 
 

@@ -8,8 +8,6 @@ minutes after the recording, whatever today's date is.
 from __future__ import annotations
 
 import json
-import os
-import tarfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -21,33 +19,35 @@ from typing import Any, NamedTuple
 import botocore.auth
 import mns.mns_client
 import pytest
-from compatibility import protocol_clients as clients
-from compatibility.protocol_clients import ADMIN, DEVICE, Device
-from compatibility.recorded_releases import RELEASES, Release
-from compatibility.stored_protocols import ORDER, SOON_S, TIERED, cluster_in, run_command, wait_until
+from compatibility import level_4, protocol_clients as clients
+from compatibility.commands import ADMIN, run_command
+from compatibility.protocol_clients import DEVICE, SOON_S, Device, wait_until
+from compatibility.stored_protocols import ORDER, TIERED, cluster_in
 from pika import BasicProperties
+from support.released_data import ARCHIVES, Archive, machine_after
 
 import logcluster.sync
-from chaos.releases import unpack
+from logcluster.model.errors import LimitExceeded
 from logcluster.runtime.clock import set_wall_offset
 from logcluster.testing import SyncCluster
 
 pytestmark = [
     pytest.mark.cluster,
-    pytest.mark.small,
     pytest.mark.timeout(300),
     pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated:DeprecationWarning"),
     pytest.mark.filterwarnings("ignore:Call to deprecated:DeprecationWarning"),  # inside the MNS SDK
 ]
 
-ORIGINS = {
-    # How the cluster under test comes about, and from which archive.
-    "stopped": "stopped",
-    "killed": "killed",
-    "restored": "stopped",
-    "switched-over": "stopped",
-    "failed-over": "killed",
-}
+COPIES = {"stopped": ("restored", "switched-over"), "killed": ("failed-over",)}
+"""The clusters that also come from the backup and the standby in an archive with this ending."""
+SMALL = {"0.13.0-killed", "0.13.0-restored", "0.13.0-failed-over", "0.14.0-unplugged", "0.14.0-restored"}
+CASES = [
+    pytest.param(archive, origin, id=name, marks=[pytest.mark.small] * (name in SMALL))
+    for archive in ARCHIVES
+    if archive.kind == "protocols"
+    for origin in (archive.ending, *COPIES.get(archive.ending, ()))
+    for name in [f"{archive.release}-{origin}"]
+]
 NOT_AUTHORIZED = 0x87
 
 
@@ -61,22 +61,15 @@ class Opened(NamedTuple):
     @property
     def is_copy(self) -> bool:
         """A backup and a standby have no receipts and no settings of single brokers."""
-        return self.origin not in {"stopped", "killed"}
+        return any(self.origin in origins for origins in COPIES.values())
 
 
 @contextmanager
-def clock_at(time_ms: int, directory: Path) -> Iterator[None]:
-    """Move the wall clock of this process's clients, of their signatures, and of the processes that it starts."""
-    offset_s = (time_ms - time.time_ns() // 1_000_000) // 1_000
-    directory.mkdir()
-    (directory / "sitecustomize.py").write_text(
-        f"from logcluster.runtime.clock import set_wall_offset\nset_wall_offset({offset_s * 1_000})\n"
-    )
-    paths = [directory, Path(logcluster.__file__).parents[1], os.environ.get("PYTHONPATH")]
+def clock_moved_by(offset_s: int) -> Iterator[None]:
+    """Move the wall clock of this process's clients, and of their signatures."""
     real_datetime = botocore.auth.get_current_datetime
     moved_time = SimpleNamespace(**{**vars(time), "gmtime": lambda: time.gmtime(time.time() + offset_s)})
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("PYTHONPATH", os.pathsep.join(str(path) for path in paths if path))
         patch.setattr(botocore.auth, "get_current_datetime", lambda: real_datetime() + timedelta(seconds=offset_s))
         patch.setattr(mns.mns_client, "time", moved_time)
         set_wall_offset(offset_s * 1_000)
@@ -87,13 +80,13 @@ def clock_at(time_ms: int, directory: Path) -> Iterator[None]:
 
 
 @pytest.fixture
-def opened(release: Release, origin: str, tmp_path: Path) -> Iterator[Opened]:
-    directory = tmp_path
-    facts = release.read(f"protocols-{ORIGINS[origin]}.json")
-    with tarfile.open(release.folder / f"protocols-{ORIGINS[origin]}.tar.gz") as archive:
-        unpack(archive, directory)
+def opened(archive: Archive, origin: str, tmp_path: Path) -> Iterator[Opened]:
+    directory, facts = tmp_path, archive.facts
+    archive.unpack(directory)
+    offset_s = facts["ended_ms"] // 1_000 + SOON_S + 30 - int(time.time())
     with ExitStack() as stack:
-        stack.enter_context(clock_at(facts["ended_ms"] + (SOON_S + 30) * 1_000, directory / "clock"))
+        stack.enter_context(machine_after(archive, directory, wall_offset_ms=offset_s * 1_000))
+        stack.enter_context(clock_moved_by(offset_s))
         name = {"restored": "restored", "switched-over": "standby", "failed-over": "standby"}.get(origin, "primary")
         cluster = stack.enter_context(cluster_in(directory, name))
         if origin == "restored":
@@ -106,9 +99,8 @@ def opened(release: Release, origin: str, tmp_path: Path) -> Iterator[Opened]:
         yield Opened(origin, directory, cluster, client, facts)
 
 
-@pytest.mark.parametrize("origin", ORIGINS)
-@pytest.mark.parametrize("release", [release for release in RELEASES if release.feature_level >= 3], ids=str)
-def test_the_state_of_a_release_continues(opened: Opened) -> None:
+@pytest.mark.parametrize(("archive", "origin"), CASES)
+def test_the_state_of_a_release_continues(archive: Archive, opened: Opened) -> None:
     check_dynamic_settings_apply(opened)
     check_tiered_records_are_read_and_more_are_uploaded(opened)
     check_schemas_keep_their_ids_and_rules(opened)
@@ -120,6 +112,18 @@ def test_the_state_of_a_release_continues(opened: Opened) -> None:
     check_a_standard_sqs_queue_keeps_its_leases(opened)
     check_a_fifo_queue_keeps_its_order(opened)
     check_an_mns_queue_keeps_its_priorities(opened)
+    if archive.release.feature_level >= 4:
+        check_topic_defaults_and_settings_apply(opened)
+        check_parked_retries_return_when_they_are_due(opened)
+        check_policies_apply(opened)
+        check_a_delayed_exchange_delivers_what_is_due(opened)
+        check_a_hash_exchange_keeps_its_keys_in_their_queues(opened)
+        check_every_session_gets_the_shared_payload(opened)
+        check_a_bridge_gets_the_retained_messages_that_it_has_missed(opened)
+        check_a_repeated_qos_2_message_arrives_once(opened)
+        if not opened.is_copy:
+            check_a_scheduled_record_waits_for_its_authors_permission(opened)
+            check_topics_and_queues_count_towards_their_owner(opened)
 
 
 def restore(directory: Path, cluster: SyncCluster, facts: dict[str, Any]) -> None:
@@ -149,7 +153,8 @@ def records(client: Any, topic: str) -> list[Any]:
 def check_dynamic_settings_apply(opened: Opened) -> None:
     settings = opened.client.admin.describe_settings()
 
-    assert settings.cluster == {"mqtt.topics": "sensors/#=telemetry", "amqp.channels_max": "99"}
+    topic_defaults = level_4.TOPIC_DEFAULTS if "level_4" in opened.facts else {}
+    assert settings.cluster == {"mqtt.topics": "sensors/#=telemetry", "amqp.channels_max": "99", **topic_defaults}
     if not opened.is_copy:
         assert settings.overrides == {0: {"scrub.bytes_per_second_max": "100000"}}
     with clients.amqp(opened.cluster) as connection:
@@ -331,3 +336,113 @@ def check_an_mns_queue_keeps_its_priorities(opened: Opened) -> None:
     with clients.mns_queue(opened.cluster, opened.facts["key"], "notices") as queue:
         assert queue.get_attributes().visibility_timeout == 55
         assert [queue.receive_message_with_str_body(20).message_body for _ in range(2)] == ["urgent", "routine"]
+
+
+def check_topic_defaults_and_settings_apply(opened: Opened) -> None:
+    config = opened.client.admin.describe_config("retries")
+
+    assert config["retention.ms"].value == level_4.TOPIC_DEFAULTS["log.retention.ms"]
+    assert {key: config[key].value for key in level_4.TOPIC_CONFIG} == level_4.TOPIC_CONFIG
+
+
+def check_topics_and_queues_count_towards_their_owner(opened: Opened) -> None:
+    """The tenant has two topics. For a new queue, its five queues and its delayed exchange count too."""
+    with logcluster.sync.connect(opened.cluster.bootstrap, **level_4.TENANT) as tenant:
+        for count, create in (
+            (2, lambda name: tenant.admin.create_topic(name, partitions=1, replication_factor=1)),
+            (3 + 6, lambda name: tenant.admin.routing.declare_queue(logcluster.NamedQueue(name=name))),
+        ):
+            opened.client.admin.alter_settings(set={"broker.replicas_per_user_max": str(count + 1)})
+            create("last")
+            with pytest.raises(LimitExceeded):
+                create("too-many")
+
+
+def check_parked_retries_return_when_they_are_due(opened: Opened) -> None:
+    due = range(0, level_4.RETRY_COUNT, 2)
+    jobs: list[Any] = []
+    with opened.client.queue("retries", group="retriers") as queue:
+        while len(jobs) < len(due):
+            read = queue.read(500, timeout_ms=20_000)
+            assert read, f"only {len(jobs)} jobs were delivered"
+            queue.ack(read)
+            jobs += read
+
+    assert sorted((job.offset, job.value) for job in jobs) == [(offset, b"%d" % offset) for offset in due]
+    assert {(job.failure_count, job.last_reason) for job in jobs} == {(1, "no connection")}
+    (partition,) = opened.client.admin.queues.describe("retriers").partitions
+    assert partition.depth == partition.delayed_count == level_4.RETRY_COUNT - len(due)
+
+
+def check_a_scheduled_record_waits_for_its_authors_permission(opened: Opened) -> None:
+    client = opened.client
+    with client.producer() as producer:
+        producer.send("revoked", b"due later", delay_ms=1)
+    wait_until(lambda: records(client, "revoked"))
+    assert [record.value for record in records(client, "revoked")] == [b"due later"]
+
+    client.admin.delete_acls(resource_name="revoked")
+    wait_until(lambda: [record.value for record in records(client, "revoked")] == [b"due later", b"denied"])
+
+
+def check_policies_apply(opened: Opened) -> None:
+    (queue,) = (one for one in opened.client.admin.routing.definitions(level_4.HOST).queues if one.name == "limited")
+    assert (queue.policy.name, queue.policy.operator_name) == ("limits", "cap")
+    assert queue.arguments == {"x-consumer-timeout": 600_000}
+    with clients.amqp(opened.cluster, level_4.HOST, level_4.TENANT) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for body in (b"second", b"third"):
+            channel.basic_publish("", "limited", body)
+
+        ((_, properties, body),) = drain(channel, "overflow", 1)
+        assert (body, properties.headers["x-death"][0]["reason"]) == (b"before the policy", "maxlen"), "not expired"
+        assert [body for _, _, body in drain(channel, "limited", 2)] == [b"second", b"third"]
+
+
+def check_a_delayed_exchange_delivers_what_is_due(opened: Opened) -> None:
+    with clients.amqp(opened.cluster, level_4.HOST, level_4.TENANT) as connection:
+        ((method, properties, body),) = drain(connection.channel(), "due", 1)
+
+    assert (method.exchange, properties.headers["x-delay"], body) == ("later", -SOON_S * 1_000, b"soon")
+    assert len(list(opened.client.admin.schedules.list("amqp-plant.later.__logcluster_delayed"))) == 1
+
+
+def check_a_hash_exchange_keeps_its_keys_in_their_queues(opened: Opened) -> None:
+    with clients.amqp(opened.cluster, level_4.HOST, level_4.TENANT) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for key in level_4.HASHED_KEYS:
+            channel.basic_publish("spread", key, key.encode())
+
+        for queue, keys in opened.facts["level_4"]["hashed"].items():
+            assert [body.decode() for _, _, body in drain(channel, queue, 2 * len(keys))] == 2 * keys
+
+
+def check_every_session_gets_the_shared_payload(opened: Opened) -> None:
+    expected = [("fleet/firmware", level_4.FIRMWARE)]
+    for name in level_4.FLEET:
+        with Device(opened.cluster, name) as device:
+            assert [(one.topic, one.payload.decode()) for one in device.take(1)] == expected
+    with Device(opened.cluster, "") as device:
+        device.subscribe("fleet/#", 1)
+        assert [(one.topic, one.payload.decode()) for one in device.take(1)] == expected, "it is also retained"
+
+
+def check_a_bridge_gets_the_retained_messages_that_it_has_missed(opened: Opened) -> None:
+    """Any other subscription with QoS 0 would queue nothing."""
+    with Device(opened.cluster, "") as publisher:
+        publisher.publish("site/mode", "night", retain=True)
+    wait_until(lambda: opened.client.admin.mqtt.describe_session("bridge").queued_count)
+    with Device(opened.cluster, "bridge", version=4, is_bridge=True) as bridge:
+        assert [(one.payload, one.qos, one.retain) for one in bridge.take(1)] == [(b"night", 1, True)]
+
+
+def check_a_repeated_qos_2_message_arrives_once(opened: Opened) -> None:
+    with Device(opened.cluster, "till", login=level_4.TENANT) as till, Device(opened.cluster, "auditor") as auditor:
+        assert till.is_session_present
+        if not opened.is_copy:  # a copy may deliver it twice
+            till.publish("payments/1", "once", qos=2)  # a new client starts with the same packet ID
+        till.publish("payments/1", "next", qos=2)
+
+        assert [one.payload for one in auditor.take(2)] == [b"once", b"next"]

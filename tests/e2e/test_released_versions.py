@@ -1,45 +1,56 @@
-"""What released versions wrote opens whole (`tests/compatibility`)."""
+"""The data directories and backups of every release open whole, and their unfinished work continues."""
 
 from __future__ import annotations
 
 import asyncio
-import tarfile
 import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from compatibility import stored_data, stored_moves, stored_state
-from compatibility.recorded_releases import RELEASES, Release
+from compatibility import stored_data, stored_election, stored_moves, stored_state
+from compatibility.commands import ADMIN, run_command
+from compatibility.recorded_releases import RELEASES
+from support.released_data import ARCHIVES, Archive, cases, machine_after
 
-from chaos.releases import unpack
 from logcluster.client.client import Client
 from logcluster.model.errors import AuthenticationFailed, TopicAuthorizationFailed
 from logcluster.testing import Cluster
 
-DATA = [(release, end) for release in RELEASES for end in ("stopped", "killed")]
-STATE = [(release, end) for release, end in DATA if release.feature_level >= 2]
-MOVES = [(release, end) for release, end in DATA if release.feature_level >= 3]
 FOREVER_MS = 2**53
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+SETTINGS = {"groups": {"offsets_retention_ms": FOREVER_MS}, "transactions": {"id_expiration_ms": FOREVER_MS}}
+"""Groups and transactional IDs have been idle since the release, and must not expire."""
+SMALL = {
+    *(f"{release}-{part}" for release in RELEASES for part in ("data-stopped", "state-killed")),
+    "0.1.0-data-killed",
+    "0.13.0-moves-killed",
+    "0.14.0-data-unplugged",
+}
+BACKUPS = [archive for archive in ARCHIVES if archive.ending == "backup"]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
-def cluster_on(archive_path: Path, directory: Path, cluster_id: str) -> Cluster:
-    with tarfile.open(archive_path) as archive:
-        unpack(archive, directory / "node-0")
-    # Groups and transactional ids have been idle since the release, and must not expire.
-    settings = {"groups": {"offsets_retention_ms": FOREVER_MS}, "transactions": {"id_expiration_ms": FOREVER_MS}}
-    cluster = Cluster(brokers=1, directory=directory, settings=settings)
-    cluster.cluster_id = cluster_id
-    return cluster
+def directories(kind: str) -> list[object]:
+    return cases([archive for archive in ARCHIVES if archive.kind == kind and archive not in BACKUPS], small=SMALL)
 
 
-@pytest.mark.small
-@pytest.mark.parametrize(("release", "end"), DATA, ids=str)
-async def test_data_of_a_release_opens_whole(release: Release, end: str, tmp_path: Path) -> None:
-    expected = release.read(f"data-{end}.json")
-    cluster = cluster_on(release.folder / f"data-{end}.tar.gz", tmp_path, stored_data.CLUSTER_ID)
+@asynccontextmanager
+async def cluster_on(archive: Archive, directory: Path) -> AsyncIterator[Cluster]:
+    """A cluster whose broker 0 runs on the archive's data."""
+    archive.unpack(directory / "node-0" if archive.kind in {"data", "state"} else directory)
+    cluster = Cluster(brokers=1, directory=directory, settings=SETTINGS)
+    cluster.cluster_id = f"stored-{archive.kind}"
+    with machine_after(archive, directory):
+        async with cluster:
+            yield cluster
 
-    async with cluster, cluster.client() as client:
+
+@pytest.mark.parametrize("archive", directories("data"))
+async def test_data_of_a_release_opens_whole(archive: Archive, tmp_path: Path) -> None:
+    expected = archive.facts
+
+    async with cluster_on(archive, tmp_path) as cluster, cluster.client() as client:
         assert await stored_data.read(client) == expected
         async with client.producer() as producer:
             ack = await producer.send("segments", b"written today")
@@ -50,19 +61,35 @@ async def test_data_of_a_release_opens_whole(release: Release, end: str, tmp_pat
         assert record.offset == offsets[record.partition], "the group goes on where it stopped"
 
 
-@pytest.mark.small
-@pytest.mark.parametrize(("release", "end"), STATE, ids=str)
-async def test_unfinished_work_of_a_release_continues(release: Release, end: str, tmp_path: Path) -> None:
-    expected = release.read(f"state-{end}.json")
-    cluster = cluster_on(release.folder / f"state-{end}.tar.gz", tmp_path, stored_state.CLUSTER_ID)
-
-    async with cluster, cluster.client(**stored_state.ADMIN) as client:
-        assert await stored_state.read(client) == expected["lasting"]
+@pytest.mark.parametrize("archive", directories("state"))
+async def test_unfinished_work_of_a_release_continues(archive: Archive, tmp_path: Path) -> None:
+    async with cluster_on(archive, tmp_path) as cluster, cluster.client(**ADMIN) as client:
+        assert await stored_state.read(client) == archive.facts["lasting"]
         await check_rights(cluster)
         await check_open_transaction(client)
+        assert (await client.admin.transactions.describe("open"))[0].last_outcome == "abort"
         await check_prepared_transactions(client)
         await check_queue(client)
-        await check_schedules(client, expected["schedules"])
+        await check_schedules(client, archive.facts["schedules"])
+
+
+@pytest.mark.parametrize("archive", cases(BACKUPS))
+async def test_an_incremental_backup_of_a_release_is_restored(archive: Archive, tmp_path: Path) -> None:
+    archive.unpack(tmp_path)
+    expected = archive.facts["lasting"]
+    del expected["producer_ids"]
+
+    async with Cluster(brokers=1, settings=SETTINGS) as cluster:
+        async with cluster.client() as anonymous:
+            await anonymous.admin.create_user(ADMIN["user"], ADMIN["password"])
+        run_command(tmp_path, cluster, "backup", "restore", "backup")
+        async with cluster.client(**ADMIN) as client:
+            assert await stored_state.read_backed_up(client) == expected
+            await check_rights(cluster)
+            await check_open_transaction(client)
+            await check_prepared_transactions(client)
+            await check_queue(client)
+            await check_schedules(client, archive.facts["schedules"])
 
 
 async def check_rights(cluster: Cluster) -> None:
@@ -76,11 +103,10 @@ async def check_rights(cluster: Cluster) -> None:
 
 
 async def check_open_transaction(client: Client) -> None:
-    """Its timeout has passed: the coordinator aborts it, and read_committed consumers get past it."""
+    """It is aborted, by its timeout or by the restore, and read_committed consumers get past it."""
     async with client.consumer("unfinished", start="earliest", isolation="read_committed") as consumer:
         assert (await anext(aiter(consumer))).value == b"behind the open one"
     assert await stored_state.values(client, "unfinished", "read_uncommitted") == ["open", "behind the open one"]
-    assert (await client.admin.transactions.describe("open"))[0].last_outcome == "abort"
 
 
 async def check_prepared_transactions(client: Client) -> None:
@@ -116,20 +142,26 @@ async def check_schedules(client: Client, due_ms: dict[str, int]) -> None:
     assert await stored_state.values(client, "reminders") == [name for name in due_ms if name not in waiting]
 
 
-@pytest.mark.small
-@pytest.mark.parametrize(("release", "end"), MOVES, ids=str)
-async def test_a_decommission_of_a_release_continues(release: Release, end: str, tmp_path: Path) -> None:
-    with tarfile.open(release.folder / f"moves-{end}.tar.gz") as archive:
-        unpack(archive, tmp_path)
-    cluster = Cluster(brokers=1, directory=tmp_path)
-    cluster.cluster_id = stored_moves.CLUSTER_ID
-
-    async with cluster, cluster.client() as client, asyncio.timeout(120):
+@pytest.mark.parametrize("archive", directories("moves"))
+async def test_a_decommission_of_a_release_continues(archive: Archive, tmp_path: Path) -> None:
+    async with cluster_on(archive, tmp_path) as cluster, cluster.client() as client, asyncio.timeout(120):
         await cluster.add()
-        assert await stored_moves.read(client) == release.read(f"moves-{end}.json")
+        assert await stored_moves.read(client) == archive.facts
         await client.admin.throttle_moves(10**9)
         while not cluster.node(1).is_decommissioned:
             await asyncio.sleep(0.1)
         assert [*(await client.admin.describe_topic("moving")).partitions[0].replicas] == [0]
         async with client.consumer("moving", start="earliest", until="end") as consumer:
             assert [record.value async for record in consumer] == stored_moves.VALUES
+
+
+@pytest.mark.parametrize("archive", directories("election"))
+async def test_a_former_leader_follows_after_an_unclean_election_of_a_release(archive: Archive, tmp_path: Path) -> None:
+    former_leader, leader = stored_election.FORMER_LEADER, stored_election.LEADER
+
+    async with cluster_on(archive, tmp_path) as cluster, cluster.client() as client, asyncio.timeout(60):
+        assert [await cluster.add(), await cluster.add()] == [former_leader, leader]
+        while len((await client.admin.describe_topic("elected")).partitions[0].in_sync_replicas) < 2:
+            await asyncio.sleep(0.1)
+        await cluster.stop(leader)
+        assert await stored_election.read(client) == archive.facts
