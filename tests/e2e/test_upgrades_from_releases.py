@@ -292,14 +292,15 @@ OLD_CLIENT = """
 import asyncio, json, os, sys, types
 from pathlib import Path
 
-import logcluster, stored_state
+import logcluster
+from compatibility import stored_state
 from logcluster.devcluster import processes
 
 assert not logcluster.__file__.startswith(sys.argv[1] + "/logcluster/")
 processes.logcluster = types.SimpleNamespace(__file__=sys.argv[1] + "/logcluster/__init__.py")
 
 async def main():
-    print(json.dumps(await stored_state.write(Path(sys.argv[2]), is_killed=True)), flush=True)
+    print(json.dumps(await stored_state.write(Path(sys.argv[2]), "killed")), flush=True)
     os._exit(0)
 
 asyncio.run(main())
@@ -311,7 +312,7 @@ def test_the_client_of_the_release_works_with_this_broker(previous: Path, tmp_pa
     finished = subprocess.run(
         [sys.executable, "-c", OLD_CLIENT, ROOT, tmp_path],
         cwd=previous,
-        env={**os.environ, "PYTHONPATH": f"{previous}:{ROOT / 'tests' / 'compatibility'}"},
+        env={**os.environ, "PYTHONPATH": f"{previous}:{ROOT / 'tests'}"},
         capture_output=True,
         text=True,
         check=False,
