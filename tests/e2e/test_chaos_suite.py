@@ -92,7 +92,6 @@ def test_all_disks_fill_and_get_room_by_a_deletion_and_a_restart(tmp_path: Path)
     assert figures["faults"] == 1 and figures["acked_writes"] > 100
 
 
-@pytest.mark.long
 @pytest.mark.skipif(bool(NO_NAMESPACES), reason=f"network namespaces: {NO_NAMESPACES}")
 def test_hosts_are_cut_off_and_nothing_acknowledged_is_lost(tmp_path: Path) -> None:
     status, outcomes, said = run(tmp_path, "append.isolate-leader", "--target", "netns", "--seed", "3")

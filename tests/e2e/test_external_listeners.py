@@ -239,7 +239,6 @@ async def kafka_endpoints(port: int, topic_id: bytes) -> list[tuple[int, str, in
     return [(one.node_id, one.host, one.port) for one in named]
 
 
-@pytest.mark.long
 @pytest.mark.skipif(shutil.which("kcat") is None, reason="THE CLIENT kcat IS NOT TESTED: it is not installed")
 async def test_kcat_and_the_command_line_work_from_outside(tmp_path: Path) -> None:
     files, settings = secured(tmp_path)

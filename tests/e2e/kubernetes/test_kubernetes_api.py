@@ -59,7 +59,7 @@ class ApiServer:
         tokens.write_text('of-the-test,admin,admin,"system:masters"\n')
         self._spawn(
             "kube-apiserver", f"--etcd-servers=http://127.0.0.1:{store}", f"--secure-port={self.port}",
-            "--bind-address=127.0.0.1", "--advertise-address=192.0.2.1",
+            "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none",
             f"--cert-dir={self._directory / 'certificates'}",
             "--service-account-issuer=https://kubernetes.default.svc", f"--service-account-key-file={public}",
             f"--service-account-signing-key-file={key}", f"--token-auth-file={tokens}", "--authorization-mode=RBAC",
