@@ -13,6 +13,7 @@ from evidence.plan import campaign
 
 ALWAYS: Final = (
     "gate/*",
+    "python-*",
     "ablations/*",
     "compiled/build",
     "fuzz-short",
@@ -23,7 +24,7 @@ ALWAYS: Final = (
 SHARES: Final = {
     "compiled/unit-*": 2,
     "compiled/cluster-*": 2,
-    "crash-points/*": 4,
+    "crash-points/*": 2,
     "long/virtual-*": 3,
     "long/cluster-*": 3,
     "chaos/* chaos-secure/*": 4,
