@@ -11,8 +11,8 @@ from logcluster.sim.scenarios.stage import Stage, StageOptions
 from logcluster.sim.workload.expensive import EXPENSIVE_NAMES, ExpensiveRequests
 
 PARTITION_COUNT: Final = 400
-WORK_FACTOR: Final = 90
-"""So the roles of that many partitions take 1.8 s: as those of 36,000 on a real machine."""
+WORK_FACTOR: Final = 150
+"""So the roles of that many partitions take 3 s: as those of 60,000 on a real machine."""
 
 
 async def _large_topic(stage: Stage) -> None:
