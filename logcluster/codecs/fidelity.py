@@ -21,12 +21,17 @@ from typing import Any, Final, Literal, get_args, get_origin, get_type_hints
 from typing_extensions import is_typeddict
 
 from logcluster.codecs.differences import check_equal
-from logcluster.codecs.forms import alternatives, plain_class, pydantic_fields
+from logcluster.codecs.forms import alternatives, plain_class, pydantic_fields, type_name
 
 _SAFE: Final = frozenset({str, int, bool, bytes})
 """A field of one of these types needs no comparison."""
 _SCALARS: Final = _SAFE | {float, NoneType, datetime.datetime, datetime.date, Decimal}
 _SEQUENCES: Final = (list, tuple, deque)
+_PYDANTIC_MARKERS: Final = {
+    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime.datetime),
+    **dict.fromkeys(("PastDate", "FutureDate"), datetime.date),
+}
+"""Classes that only constrain a value of another class."""
 _UNION_HINT: Final = "name its class in the type, and let the members of a union differ, for example in a Literal field"
 
 
@@ -154,6 +159,8 @@ def _classes_of(member: Any) -> Iterable[type]:
         return {type(value) for value in get_args(member) if value is not None}
     if is_typeddict(origin):
         return (dict,)
+    if getattr(origin, "__module__", None) == "pydantic.types" and (name := type_name(origin)) in _PYDANTIC_MARKERS:
+        return (_PYDANTIC_MARKERS[name],)
     return (plain_class(origin),) if inspect.isclass(origin) else ()
 
 

@@ -263,3 +263,18 @@ async def test_protobuf_tells_nested_messages_of_the_same_name_apart(registry):
     assert await round_trip(writer, deleted()) == deleted()
     with pytest.raises(ValueError, match=r"Deleted\.Event, not Created\.Event"):
         await round_trip(writer, deleted(), Protobuf(created, registry=registry))
+
+
+@pytest.mark.parametrize(
+    ("marker", "value"),
+    [
+        (pydantic.AwareDatetime, dt.datetime(2000, 1, 1, tzinfo=dt.UTC)),
+        (pydantic.NaiveDatetime, dt.datetime.fromisoformat("2000-01-01")),
+        (pydantic.PastDate, dt.date(2000, 1, 1)),
+    ],
+)
+def test_a_constrained_time_is_not_read_as_text(marker, value):
+    either, optional = model(str | marker), model(marker | None)
+    assert codec_for(optional).encode(optional(x=value))
+    with pytest.raises(ValueError, match="would be read as a str"):
+        codec_for(either).encode(either(x=value))
