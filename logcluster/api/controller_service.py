@@ -26,7 +26,6 @@ from logcluster.core.controller.requests import (
     RegisterBrokerResult,
     TopicResult,
 )
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST
 from logcluster.model.errors import InvalidRequest, InvalidTopic, LogClusterError, TopicAlreadyExists
 from logcluster.model.ids import TopicId
 from logcluster.model.internal_topics import is_internal
@@ -65,7 +64,7 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
                 previous_broker_epoch=(
                     request.previous_broker_epoch if request.HasField("previous_broker_epoch") else None
                 ),
-                feature_level_max=request.feature_level_max or FEATURE_LEVEL_FIRST,
+                feature_level_max=request.feature_level_max,
                 demands_proof_of_nodes=request.demands_proof_of_nodes,
             )
         )

@@ -43,8 +43,6 @@ HOLDING_TOPICS: Final = frozenset(
 """Topics that hold records of other topics: prepared, scheduled, queued, retained and staged ones."""
 TAIL_CACHE_BYTES_MAX: Final[Mapping[str, int]] = {MQTT_SESSIONS_TOPIC: 1 << 20, MQTT_RETAINED_TOPIC: 1 << 20}
 """These busy logs have no readers but their replicas, so they leave the tail cache to other topics."""
-ONCE_INTERNAL_PREFIX: Final = "__"
-"""Below `feature_levels.UNDERSCORES_LEVEL` some nodes may take every such name for the cluster's."""
 INTERNAL_TOPIC_CONFIG: Final[Mapping[str, str]] = {
     "segment.bytes": str(4 << 20),
     "retention.ms": "-1",

@@ -54,7 +54,7 @@ class WorldOptions:
         link_delay_ms: bounds of a segment's one-way delay.
         disk_latency_ms: bounds of the latency of a disk operation that leaves the event loop.
         restart_delay_ms: the delay before a node that exited on its own is restarted.
-        feature_level_max: the highest feature level of the version that nodes run initially; see `SimulatedNode`.
+        feature_level_max: the highest feature level of the version that nodes run initially.
         work_factor: how much slower record and partition work is than on a real machine. With 0 it takes no time.
         changes_per_entry_max: see `ControllerConfig`.
         serves_kafka: whether every node also has a Kafka listener.

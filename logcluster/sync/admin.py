@@ -228,7 +228,7 @@ class BlockingAdmin(Blocking, of=_Admin):
             validate_only: Check the request without changing anything.
 
         Raises:
-            InvalidConfig: A setting is invalid or requires a higher feature level. Nothing was changed.
+            InvalidConfig: A setting is invalid. Nothing was changed.
             InvalidGroupId: The group name is invalid.
         """
         self._wait(self._target.alter_group_config(group, set, unset=unset, validate_only=validate_only))

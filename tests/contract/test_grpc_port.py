@@ -20,7 +20,6 @@ from support.sim.port_clients import DENIED, PASSWORD, RETRY, SERVED, conclusion
 
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.config import load
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.records import RemoveUserRecord, UserRecord
 from logcluster.devcluster.layout import free_ports
 from logcluster.model.errors import BrokerNotAvailable, Overloaded
@@ -63,7 +62,7 @@ class Broker(AsyncExitStack):
         self.context = (await self.running.enter_async_context(Node(load(None, settings)))).context
         self.endpoint = Endpoint("127.0.0.1", ports.grpc)
         if has_quorum:
-            await until(lambda: self.context.image().feature_level == FEATURE_LEVEL_MAX)
+            await until(lambda: self.context.image().is_loaded)
             for name in ("ann", "bob"):
                 self.apply(UserRecord(user=User(name=name, verifiers=(VERIFIER,), is_super=True)))
 

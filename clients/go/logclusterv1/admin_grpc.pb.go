@@ -69,7 +69,7 @@ type AdminServiceClient interface {
 	// replica.
 	ElectLeaders(ctx context.Context, in *ElectLeadersRequest, opts ...grpc.CallOption) (*ElectLeadersResponse, error)
 	// Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
-	// complete. Repeating a request is safe. Requires feature level 3.
+	// complete. Repeating a request is safe.
 	AlterReassignments(ctx context.Context, in *AlterReassignmentsRequest, opts ...grpc.CallOption) (*AlterReassignmentsResponse, error)
 	// Returns the moves in progress. Only a partition's leader reports the progress of its move.
 	ListReassignments(ctx context.Context, in *ListReassignmentsRequest, opts ...grpc.CallOption) (*ListReassignmentsResponse, error)
@@ -80,10 +80,9 @@ type AdminServiceClient interface {
 	// Moves all leaderships off a broker and prevents new ones, or cancels such a drain.
 	DrainBroker(ctx context.Context, in *DrainBrokerRequest, opts ...grpc.CallOption) (*DrainBrokerResponse, error)
 	// Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
-	// the request is harmless. Requires feature level 3.
+	// the request is harmless.
 	DecommissionBroker(ctx context.Context, in *DecommissionBrokerRequest, opts ...grpc.CallOption) (*DecommissionBrokerResponse, error)
-	// Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
-	// feature level 3.
+	// Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders.
 	RebalanceCluster(ctx context.Context, in *RebalanceClusterRequest, opts ...grpc.CallOption) (*RebalanceClusterResponse, error)
 	// Returns the progress of decommissions and rebalances, and the partitions that cannot move.
 	DescribeBalance(ctx context.Context, in *DescribeBalanceRequest, opts ...grpc.CallOption) (*DescribeBalanceResponse, error)
@@ -352,7 +351,7 @@ type AdminServiceServer interface {
 	// replica.
 	ElectLeaders(context.Context, *ElectLeadersRequest) (*ElectLeadersResponse, error)
 	// Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
-	// complete. Repeating a request is safe. Requires feature level 3.
+	// complete. Repeating a request is safe.
 	AlterReassignments(context.Context, *AlterReassignmentsRequest) (*AlterReassignmentsResponse, error)
 	// Returns the moves in progress. Only a partition's leader reports the progress of its move.
 	ListReassignments(context.Context, *ListReassignmentsRequest) (*ListReassignmentsResponse, error)
@@ -363,10 +362,9 @@ type AdminServiceServer interface {
 	// Moves all leaderships off a broker and prevents new ones, or cancels such a drain.
 	DrainBroker(context.Context, *DrainBrokerRequest) (*DrainBrokerResponse, error)
 	// Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
-	// the request is harmless. Requires feature level 3.
+	// the request is harmless.
 	DecommissionBroker(context.Context, *DecommissionBrokerRequest) (*DecommissionBrokerResponse, error)
-	// Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
-	// feature level 3.
+	// Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders.
 	RebalanceCluster(context.Context, *RebalanceClusterRequest) (*RebalanceClusterResponse, error)
 	// Returns the progress of decommissions and rebalances, and the partitions that cannot move.
 	DescribeBalance(context.Context, *DescribeBalanceRequest) (*DescribeBalanceResponse, error)

@@ -286,7 +286,7 @@ type ScramVerifier struct {
 	StoredKey  []byte `protobuf:"bytes,4,opt,name=stored_key,json=storedKey,proto3" json:"stored_key,omitempty"`
 	ServerKey  []byte `protobuf:"bytes,5,opt,name=server_key,json=serverKey,proto3" json:"server_key,omitempty"`
 	// The keys for the password without SASLprep, as Kafka clients hash it. Empty if they equal the
-	// keys above. Stored at feature level 3 and later.
+	// keys above.
 	VerbatimStoredKey []byte `protobuf:"bytes,6,opt,name=verbatim_stored_key,json=verbatimStoredKey,proto3" json:"verbatim_stored_key,omitempty"`
 	VerbatimServerKey []byte `protobuf:"bytes,7,opt,name=verbatim_server_key,json=verbatimServerKey,proto3" json:"verbatim_server_key,omitempty"`
 	unknownFields     protoimpl.UnknownFields

@@ -47,7 +47,7 @@ type RightsServiceClient interface {
 	AlterUser(ctx context.Context, in *AlterUserRequest, opts ...grpc.CallOption) (*AlterUserResponse, error)
 	DeleteUser(ctx context.Context, in *DeleteUserRequest, opts ...grpc.CallOption) (*DeleteUserResponse, error)
 	DescribeUsers(ctx context.Context, in *DescribeUsersRequest, opts ...grpc.CallOption) (*DescribeUsersResponse, error)
-	// Creates a key with which a user signs SQS and MNS requests. Requires feature level 3.
+	// Creates a key with which a user signs SQS and MNS requests.
 	CreateAccessKey(ctx context.Context, in *CreateAccessKeyRequest, opts ...grpc.CallOption) (*CreateAccessKeyResponse, error)
 	// Deletes an access key of a user.
 	DeleteAccessKey(ctx context.Context, in *DeleteAccessKeyRequest, opts ...grpc.CallOption) (*DeleteAccessKeyResponse, error)
@@ -235,7 +235,7 @@ type RightsServiceServer interface {
 	AlterUser(context.Context, *AlterUserRequest) (*AlterUserResponse, error)
 	DeleteUser(context.Context, *DeleteUserRequest) (*DeleteUserResponse, error)
 	DescribeUsers(context.Context, *DescribeUsersRequest) (*DescribeUsersResponse, error)
-	// Creates a key with which a user signs SQS and MNS requests. Requires feature level 3.
+	// Creates a key with which a user signs SQS and MNS requests.
 	CreateAccessKey(context.Context, *CreateAccessKeyRequest) (*CreateAccessKeyResponse, error)
 	// Deletes an access key of a user.
 	DeleteAccessKey(context.Context, *DeleteAccessKeyRequest) (*DeleteAccessKeyResponse, error)

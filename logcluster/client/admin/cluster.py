@@ -280,7 +280,7 @@ class Admin:
             validate_only: Check the request without changing anything.
 
         Raises:
-            InvalidConfig: A setting is invalid or requires a higher feature level. Nothing was changed.
+            InvalidConfig: A setting is invalid. Nothing was changed.
             InvalidGroupId: The group name is invalid.
         """
         set_values, unset_keys = config_changes(set, unset)

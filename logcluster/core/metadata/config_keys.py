@@ -72,16 +72,6 @@ class ConfigKey:
     parse: Parser[ConfigValue]
     description: str
     """Plain text, shown by describe commands and in the settings reference."""
-    feature_level: int = 1
-    """The cluster's feature level from which on the setting can be written (see `feature_levels`)."""
-    older_values: frozenset[str] | None = None
-    """Values that can be written at every level although others need `feature_level`."""
-
-    def level_of(self, text: str | None) -> int:
-        """The feature level from which on this value can be written, or taken back if it is None."""
-        if self.older_values is not None and (text is None or text in self.older_values):
-            return 1
-        return self.feature_level
 
     def canonical(self, text: str) -> str:
         """A stored value as it is reported: `parse` accepts numbers that other languages cannot read, as `1_000`."""

@@ -31,8 +31,6 @@ from logcluster.model.queues import QueuePolicy
 
 DELAY_MS_MAX: Final = 7 * DAY_MS
 LOCK_DURATION_MS_MIN: Final = 100
-GROUP_CONFIG_LEVEL: Final = 2
-"""The cluster's feature level from which on groups have settings."""
 DEAD_LETTER_TOPIC_KEY: Final = "queue.dead.letter.topic"
 DEAD_LETTER_AUTHOR_KEY: Final = "queue.dead.letter.author"
 """Who set the dead-letter topic."""
@@ -89,11 +87,6 @@ class GroupConfigKey(ConfigKey):
     """One setting of a group, and the field of `QueuePolicy` that it fills."""
 
     field: str
-    feature_level: int = GROUP_CONFIG_LEVEL
-
-    def level_of(self, text: str | None) -> int:
-        """The feature level that a value needs. Groups have no settings at all below `GROUP_CONFIG_LEVEL`."""
-        return max(ConfigKey.level_of(self, text), GROUP_CONFIG_LEVEL)
 
 
 GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
@@ -129,8 +122,6 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             description="What happens to a record that is rejected or reaches the delivery limit. dead-letter sends "
             "it to the dead-letter topic, drop discards it, and block stops the partition at that record until an "
             "operator resolves it. route publishes it to the dead-letter exchange of an AMQP queue.",
-            feature_level=3,
-            older_values=frozenset({"dead-letter", "drop", "block"}),
         ),
         GroupConfigKey(
             name="queue.expired.action",
@@ -138,8 +129,6 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             default="dead-letter",
             parse=choice("dead-letter", "drop", "route"),
             description="What happens to a record that expires before it is processed. See queue.end.action.",
-            feature_level=3,
-            older_values=frozenset({"dead-letter", "drop"}),
         ),
         GroupConfigKey(
             name="queue.idle.expired.max",
@@ -148,7 +137,6 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             parse=integer(0, INT64_MAX),
             description="Maximum number of expired records per partition that are dead-lettered while the queue "
             "has no workers. Further expired records are dropped.",
-            feature_level=3,
         ),
         GroupConfigKey(
             name="queue.in.flight.max",
@@ -164,7 +152,6 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             parse=boolean,
             description="Whether records with the same key are always delivered in order, also to leases and to "
             "workers that do not ask for it.",
-            feature_level=3,
         ),
         GroupConfigKey(
             name="queue.paused",
@@ -180,7 +167,6 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             parse=integer(0, 255),
             description="Highest priority that the queue distinguishes. Records with a higher priority are delivered "
             "first. With 0, priorities are ignored.",
-            feature_level=3,
         ),
         GroupConfigKey(
             name="queue.record.lock.duration.ms",
@@ -196,7 +182,6 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             parse=choice("backoff", "plain"),
             description="How a failed record is delivered again. backoff applies the retry delays, and isolates a "
             "record whose worker was lost twice. plain makes it available at once, in its original place.",
-            feature_level=3,
         ),
         GroupConfigKey(
             name="queue.retry.backoff.max.ms",

@@ -18,6 +18,7 @@ from typing import Final
 from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST
 from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY, OWNER_KEY, group_config_bytes
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
@@ -119,7 +120,7 @@ class MetadataImage:
     topic_ids: Mapping[str, TopicId]
     next_producer_id: int
     deleted_topic_ids: Mapping[TopicId, None]
-    feature_level: int = 1
+    feature_level: int = FEATURE_LEVEL_FIRST
     group_configs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     group_bytes_by_owner: Mapping[str, int] = field(default_factory=dict)
     dead_letter_topics: frozenset[str] = frozenset()

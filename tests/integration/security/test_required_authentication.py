@@ -52,8 +52,6 @@ async def test_only_callers_who_authenticate_get_the_rights_of_everybody():
     async with Cluster(brokers=2, settings=settings, ready_timeout_ms=120_000) as cluster:
         await assert_anonymous_callers_are_refused(cluster)
         async with cluster.client(user="__node", password_file=cluster.node(0).secret_path) as client:
-            while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < 3:
-                await asyncio.sleep(0.1)
             await client.admin.create_user("root", "root's password")
             await client.admin.create_user("ann", PASSWORD)
             await client.admin.create_acls(rules_for_everybody())

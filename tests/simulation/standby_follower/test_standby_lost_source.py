@@ -17,8 +17,6 @@ async def with_empty_twin(side, script):
     world = World(side.world.seed + 1, options, beside=side.world)
     await world.start()
     async with world.connect(side.world.driver) as client:
-        while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < 3:
-            await world.sleep_ms(200)
         await script(Side(world, client))
 
 

@@ -6,7 +6,6 @@ import asyncio
 from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from unittest import mock
 
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.internal_topics import is_internal
 from logcluster.record.control import ControlType, read_marker
@@ -110,8 +109,6 @@ class Churn:
 
         async def main():
             await world.start()
-            images = [node.node.context.image for node in world.nodes.values()]
-            await self._wait(lambda: all(image().feature_level == FEATURE_LEVEL_MAX for image in images))
             await self._make_controller()
             await self.as_resident(self._settle_in())
             return await script()

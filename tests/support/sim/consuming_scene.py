@@ -9,7 +9,6 @@ from typing import Any
 from logcluster.broker.relay.consuming.durable import DurableConsuming
 from logcluster.broker.relay.ports import ConsumerOptions, Outcome
 from logcluster.client.client import Client
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import LogClusterError
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
@@ -183,10 +182,6 @@ def play(
 
     async def main() -> None:
         await world.start()
-        images = [node.node.context.image for node in world.nodes.values() if node.node]
-        await world.wait(
-            lambda: all(image().feature_level == FEATURE_LEVEL_MAX for image in images), timeout_ms=10_000, what="level"
-        )
         async with world.connect(world.driver) as client:
             await script(Scene(world, client))
 

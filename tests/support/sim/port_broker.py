@@ -5,7 +5,6 @@ import inspect
 
 import pytest
 
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.records import UserRecord
 from logcluster.core.rights import scram
 from logcluster.model.rights import User
@@ -32,7 +31,6 @@ class Broker:
     async def start(self):
         await self.world.start()
         self.context = self.node.node.context
-        await self.until(lambda: self.context.image().feature_level == FEATURE_LEVEL_MAX)
         for component in self.context.components:
             if isinstance(component, Kafka):  # ten idle minutes take too long, even in virtual time
                 assert component.listener.rules.handshake_timeout_ms == 600_000

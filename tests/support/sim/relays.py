@@ -6,7 +6,6 @@ import asyncio
 
 from logcluster.broker.relay.ports import ConsumerOptions
 from logcluster.core.amqp.messages import Publication
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.routing.entries import NamedQueue, Owner
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.relay import RelayComponent
@@ -46,8 +45,6 @@ class Relays:
     def run(self, scenario):
         async def main():
             await self.world.start()
-            images = [node.node.context.image for node in self.nodes.values()]
-            await self.wait(lambda: all(image().feature_level == FEATURE_LEVEL_MAX for image in images))
             await scenario(self)
 
         self.world.run(main)

@@ -98,9 +98,6 @@ async def with_standby(first, script, *, standby_brokers=1, **options):
     second = World(first.seed, chosen, beside=first)
     await second.start()
     async with first.connect(first.driver) as one, second.connect(first.driver) as other:
-        for client in (one, other):
-            while (await client.admin.upgrade_cluster(validate_only=True)).feature_level < 3:
-                await first.sleep_ms(200)
         return await script(Side(first, one), Side(second, other))
 
 

@@ -39,14 +39,6 @@ def test_the_level_never_goes_back(feature_level: int) -> None:
         raised.apply([FeatureLevelRecord(feature_level=feature_level)], offset=2, term=1)
 
 
-def test_at_the_first_level_nothing_is_written_that_its_nodes_refuse() -> None:
-    """The released nodes of level 1 read version 1, and these kinds of records only."""
-    image, _ = EMPTY.apply(BASE, offset=1, term=1)
-    snapshot = records_pb2.MetadataSnapshot.FromString(encode_snapshot(image))
-    assert (snapshot.version, [record.WhichOneof("record") for record in snapshot.records]) == (1, ["cluster", "topic"])
-    assert records_pb2.MetadataBatch.FromString(encode_batch(BASE)).version == 1
-
-
 def test_metadata_of_a_level_that_this_program_does_not_know_is_refused() -> None:
     newer = records_pb2.MetadataBatch(version=FEATURE_LEVEL_MAX + 1).SerializeToString()
     with pytest.raises(UnsupportedVersion, match=f"too old .* at level {FEATURE_LEVEL_MAX + 1}") as caught:

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from logcluster.client.client import Client
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
 from logcluster.model.errors import InvalidRequest, NotFound
 from logcluster.sim.findings import Finding
 from logcluster.sim.invariants import Invariants
@@ -171,14 +170,3 @@ def test_what_makes_no_sense_is_refused_with_the_next_step() -> None:
         await ask(world, lambda client: client.admin.remove_voter(2))
 
     run(main)
-
-
-def test_nobody_is_added_while_older_nodes_would_stop_at_it() -> None:
-    async def main(world: World) -> None:
-        await world.start()
-        with pytest.raises(InvalidRequest, match="requires feature level 2"):
-            await ask(world, lambda client: client.admin.add_voter(3, address="node-3:7071"))
-        await lose_disk(world, 1)
-        assert await ask(world, lambda client: client.admin.replace_voter(1)), "they understand this"
-
-    run(main, feature_level_max=FEATURE_LEVEL_MIN)

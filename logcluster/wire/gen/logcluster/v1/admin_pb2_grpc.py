@@ -211,7 +211,7 @@ class AdminServiceServicer:
 
     def AlterReassignments(self, request, context):
         """Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
-        complete. Repeating a request is safe. Requires feature level 3.
+        complete. Repeating a request is safe.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -247,15 +247,14 @@ class AdminServiceServicer:
 
     def DecommissionBroker(self, request, context):
         """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
-        the request is harmless. Requires feature level 3.
+        the request is harmless.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RebalanceCluster(self, request, context):
-        """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
-        feature level 3.
+        """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -55,7 +55,7 @@ class AdminServiceStub:
     """
     AlterReassignments: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AlterReassignmentsRequest, _admin_pb2.AlterReassignmentsResponse]
     """Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
-    complete. Repeating a request is safe. Requires feature level 3.
+    complete. Repeating a request is safe.
     """
     ListReassignments: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListReassignmentsRequest, _admin_pb2.ListReassignmentsResponse]
     """Returns the moves in progress. Only a partition's leader reports the progress of its move."""
@@ -67,12 +67,10 @@ class AdminServiceStub:
     """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
     DecommissionBroker: _grpc.UnaryUnaryMultiCallable[_balance_pb2.DecommissionBrokerRequest, _balance_pb2.DecommissionBrokerResponse]
     """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
-    the request is harmless. Requires feature level 3.
+    the request is harmless.
     """
     RebalanceCluster: _grpc.UnaryUnaryMultiCallable[_balance_pb2.RebalanceClusterRequest, _balance_pb2.RebalanceClusterResponse]
-    """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
-    feature level 3.
-    """
+    """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders."""
     DescribeBalance: _grpc.UnaryUnaryMultiCallable[_balance_pb2.DescribeBalanceRequest, _balance_pb2.DescribeBalanceResponse]
     """Returns the progress of decommissions and rebalances, and the partitions that cannot move."""
     UnregisterBroker: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]
@@ -115,7 +113,7 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """
     AlterReassignments: _aio.UnaryUnaryMultiCallable[_admin_pb2.AlterReassignmentsRequest, _admin_pb2.AlterReassignmentsResponse]  # type: ignore[assignment]
     """Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
-    complete. Repeating a request is safe. Requires feature level 3.
+    complete. Repeating a request is safe.
     """
     ListReassignments: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListReassignmentsRequest, _admin_pb2.ListReassignmentsResponse]  # type: ignore[assignment]
     """Returns the moves in progress. Only a partition's leader reports the progress of its move."""
@@ -127,12 +125,10 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Moves all leaderships off a broker and prevents new ones, or cancels such a drain."""
     DecommissionBroker: _aio.UnaryUnaryMultiCallable[_balance_pb2.DecommissionBrokerRequest, _balance_pb2.DecommissionBrokerResponse]  # type: ignore[assignment]
     """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
-    the request is harmless. Requires feature level 3.
+    the request is harmless.
     """
     RebalanceCluster: _aio.UnaryUnaryMultiCallable[_balance_pb2.RebalanceClusterRequest, _balance_pb2.RebalanceClusterResponse]  # type: ignore[assignment]
-    """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
-    feature level 3.
-    """
+    """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders."""
     DescribeBalance: _aio.UnaryUnaryMultiCallable[_balance_pb2.DescribeBalanceRequest, _balance_pb2.DescribeBalanceResponse]  # type: ignore[assignment]
     """Returns the progress of decommissions and rebalances, and the partitions that cannot move."""
     UnregisterBroker: _aio.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]  # type: ignore[assignment]
@@ -244,7 +240,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.AlterReassignmentsResponse, _abc.Awaitable[_admin_pb2.AlterReassignmentsResponse]]:
         """Starts, changes or cancels moves of partitions to other brokers, without waiting for them to
-        complete. Repeating a request is safe. Requires feature level 3.
+        complete. Repeating a request is safe.
         """
 
     @_abc_1.abstractmethod
@@ -286,7 +282,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_balance_pb2.DecommissionBrokerResponse, _abc.Awaitable[_balance_pb2.DecommissionBrokerResponse]]:
         """Starts, changes or cancels the removal of a broker, which may be running or dead. Repeating
-        the request is harmless. Requires feature level 3.
+        the request is harmless.
         """
 
     @_abc_1.abstractmethod
@@ -295,9 +291,7 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _balance_pb2.RebalanceClusterRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_balance_pb2.RebalanceClusterResponse, _abc.Awaitable[_balance_pb2.RebalanceClusterResponse]]:
-        """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders. Requires
-        feature level 3.
-        """
+        """Starts, changes or cancels a rebalance of replicas, disk use and preferred leaders."""
 
     @_abc_1.abstractmethod
     def DescribeBalance(

@@ -158,7 +158,7 @@ class ScramVerifier(_message.Message):
     server_key: _builtins.bytes
     verbatim_stored_key: _builtins.bytes
     """The keys for the password without SASLprep, as Kafka clients hash it. Empty if they equal the
-    keys above. Stored at feature level 3 and later.
+    keys above.
     """
     verbatim_server_key: _builtins.bytes
     def __init__(

@@ -125,7 +125,7 @@ class RightsServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CreateAccessKey(self, request, context):
-        """Creates a key with which a user signs SQS and MNS requests. Requires feature level 3.
+        """Creates a key with which a user signs SQS and MNS requests.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -38,7 +38,7 @@ class RightsServiceStub:
     DeleteUser: _grpc.UnaryUnaryMultiCallable[_rights_pb2.DeleteUserRequest, _rights_pb2.DeleteUserResponse]
     DescribeUsers: _grpc.UnaryUnaryMultiCallable[_rights_pb2.DescribeUsersRequest, _rights_pb2.DescribeUsersResponse]
     CreateAccessKey: _grpc.UnaryUnaryMultiCallable[_rights_pb2.CreateAccessKeyRequest, _rights_pb2.CreateAccessKeyResponse]
-    """Creates a key with which a user signs SQS and MNS requests. Requires feature level 3."""
+    """Creates a key with which a user signs SQS and MNS requests."""
     DeleteAccessKey: _grpc.UnaryUnaryMultiCallable[_rights_pb2.DeleteAccessKeyRequest, _rights_pb2.DeleteAccessKeyResponse]
     """Deletes an access key of a user."""
     CreateAcls: _grpc.UnaryUnaryMultiCallable[_rights_pb2.CreateAclsRequest, _rights_pb2.CreateAclsResponse]
@@ -67,7 +67,7 @@ class RightsServiceAsyncStub(RightsServiceStub):
     DeleteUser: _aio.UnaryUnaryMultiCallable[_rights_pb2.DeleteUserRequest, _rights_pb2.DeleteUserResponse]  # type: ignore[assignment]
     DescribeUsers: _aio.UnaryUnaryMultiCallable[_rights_pb2.DescribeUsersRequest, _rights_pb2.DescribeUsersResponse]  # type: ignore[assignment]
     CreateAccessKey: _aio.UnaryUnaryMultiCallable[_rights_pb2.CreateAccessKeyRequest, _rights_pb2.CreateAccessKeyResponse]  # type: ignore[assignment]
-    """Creates a key with which a user signs SQS and MNS requests. Requires feature level 3."""
+    """Creates a key with which a user signs SQS and MNS requests."""
     DeleteAccessKey: _aio.UnaryUnaryMultiCallable[_rights_pb2.DeleteAccessKeyRequest, _rights_pb2.DeleteAccessKeyResponse]  # type: ignore[assignment]
     """Deletes an access key of a user."""
     CreateAcls: _aio.UnaryUnaryMultiCallable[_rights_pb2.CreateAclsRequest, _rights_pb2.CreateAclsResponse]  # type: ignore[assignment]
@@ -123,7 +123,7 @@ class RightsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _rights_pb2.CreateAccessKeyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_rights_pb2.CreateAccessKeyResponse, _abc.Awaitable[_rights_pb2.CreateAccessKeyResponse]]:
-        """Creates a key with which a user signs SQS and MNS requests. Requires feature level 3."""
+        """Creates a key with which a user signs SQS and MNS requests."""
 
     @_abc_1.abstractmethod
     def DeleteAccessKey(

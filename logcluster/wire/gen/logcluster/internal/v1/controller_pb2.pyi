@@ -242,7 +242,7 @@ class RegisterBrokerRequest(_message.Message):
     previous_broker_epoch: _builtins.int
     """From the clean-shutdown marker. Absent after an unclean shutdown."""
     feature_level_max: _builtins.int
-    """The highest feature level that the broker supports. 0, sent by older releases, means 1."""
+    """The highest feature level that the broker supports."""
     kafka_port: _builtins.int
     """0 if the Kafka listener is disabled."""
     demands_proof_of_nodes: _builtins.bool

@@ -266,7 +266,7 @@ class AppendEntriesResponse(_message.Message):
     round: _builtins.int
     voter_directory_id: _builtins.bytes
     feature_level_max: _builtins.int
-    """The highest feature level that the voter supports. 0, sent by older releases, means 1."""
+    """The highest feature level that the voter supports."""
     demands_proof_of_nodes: _builtins.bool
     """True if the voter restricts internal calls to authenticated nodes."""
     def __init__(

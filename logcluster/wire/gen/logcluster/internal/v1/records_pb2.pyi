@@ -155,7 +155,7 @@ Global___MetadataRecord: _TypeAlias = MetadataRecord  # noqa: Y015
 
 @_typing.final
 class RemoteLogRecord(_message.Message):
-    """Replaces what is known about a partition's records in the object store. Requires feature level 3."""
+    """Replaces what is known about a partition's records in the object store."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -233,7 +233,7 @@ Global___RemoteLog: _TypeAlias = RemoteLog  # noqa: Y015
 
 @_typing.final
 class NodeSettingRecord(_message.Message):
-    """A dynamic value of a node setting. Requires feature level 3."""
+    """A dynamic value of a node setting."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -303,7 +303,7 @@ Global___NoOpRecord: _TypeAlias = NoOpRecord  # noqa: Y015
 
 @_typing.final
 class BalanceRecord(_message.Message):
-    """Replaces all requests to the balancer. Requires feature level 3."""
+    """Replaces all requests to the balancer."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -382,8 +382,6 @@ Global___DecommissionRecord: _TypeAlias = DecommissionRecord  # noqa: Y015
 
 @_typing.final
 class FeatureLevelRecord(_message.Message):
-    """Requires feature level 2."""
-
     DESCRIPTOR: _descriptor.Descriptor
 
     FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
@@ -431,7 +429,7 @@ class RegisterBrokerRecord(_message.Message):
     kafka_port: _builtins.int
     """0 if the Kafka listener is disabled."""
     gateway: _builtins.bool
-    """True if the broker never hosts a replica. Requires feature level 3."""
+    """True if the broker never hosts a replica."""
     def __init__(
         self,
         *,
@@ -499,14 +497,12 @@ class BrokerChangeRecord(_message.Message):
     drain_until_restart: _builtins.bool
     """True if the drain ends when the broker next registers."""
     machine: _builtins.str
-    """The name of the broker's machine. If empty, the address identifies the machine. Requires
-    feature level 2.
-    """
+    """The name of the broker's machine. If empty, the address identifies the machine."""
     impairment: _builtins.str
-    """Why the broker is impaired; empty if it no longer is. Requires feature level 4."""
+    """Why the broker is impaired; empty if it no longer is."""
     @_builtins.property
     def external(self) -> _metadata_pb2.ExternalAddress:
-        """The broker's external address. An empty host removes it. Requires feature level 3."""
+        """The broker's external address. An empty host removes it."""
 
     def __init__(
         self,
@@ -562,7 +558,7 @@ class TopicRecord(_message.Message):
     name: _builtins.str
     topic_id: _builtins.bytes
     owner: _builtins.str
-    """The user whose share of replicas the topic takes. Requires feature level 4."""
+    """The user whose share of replicas the topic takes."""
     def __init__(
         self,
         *,
@@ -621,7 +617,7 @@ class PartitionRecord(_message.Message):
     partition_epoch: _builtins.int
     recovering: _builtins.bool
     unclean_epoch: _builtins.int
-    """The leader epoch of the last unclean election, or 0. Requires feature level 4."""
+    """The leader epoch of the last unclean election, or 0."""
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -632,7 +628,7 @@ class PartitionRecord(_message.Message):
     def last_known_leaders(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def move(self) -> Global___PartitionMoveRecord:
-        """Set while the partition is moving. Requires feature level 3."""
+        """Set while the partition is moving."""
 
     def __init__(
         self,
@@ -752,7 +748,7 @@ class PartitionChangeRecord(_message.Message):
     def last_known_leaders(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def assignment(self) -> Global___AssignmentRecord:
-        """Set when a move starts, changes, completes or is canceled. Requires feature level 3."""
+        """Set when a move starts, changes, completes or is canceled."""
 
     def __init__(
         self,
@@ -779,7 +775,7 @@ Global___PartitionChangeRecord: _TypeAlias = PartitionChangeRecord  # noqa: Y015
 
 @_typing.final
 class PartitionChangesRecord(_message.Message):
-    """Several PartitionChangeRecords of one topic in columnar form. Requires feature level 2. Every
+    """Several PartitionChangeRecords of one topic in columnar form. Every
     partition has a leader, and none has eligible leader replicas, last known leaders or a recovering
     leader.
     """
@@ -889,9 +885,7 @@ Global___GroupConfigRecord: _TypeAlias = GroupConfigRecord  # noqa: Y015
 
 @_typing.final
 class UserRecord(_message.Message):
-    """The complete new state of a user. This and the following security records require feature level
-    2.
-    """
+    """The complete new state of a user."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -909,9 +903,7 @@ class UserRecord(_message.Message):
     @_builtins.property
     def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
-    def access_keys(self) -> _containers.RepeatedCompositeFieldContainer[Global___AccessKeyRecord]:
-        """Requires feature level 3."""
-
+    def access_keys(self) -> _containers.RepeatedCompositeFieldContainer[Global___AccessKeyRecord]: ...
     def __init__(
         self,
         *,
@@ -976,7 +968,7 @@ class ScramVerifierRecord(_message.Message):
     server_key: _builtins.bytes
     verbatim_stored_key: _builtins.bytes
     """The keys for the password without SASLprep, as Kafka clients hash it. Empty if they equal the
-    keys above. Stored at feature level 3 and later.
+    keys above.
     """
     verbatim_server_key: _builtins.bytes
     def __init__(
