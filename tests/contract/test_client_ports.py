@@ -82,6 +82,7 @@ async def test_unauthenticated_sockets_give_way_to_users(broker):
     ann = await broker.session("ann")
     silent = [await broker.connect() for _ in range(2 * SLOTS)]
     await broker.session("bob")
+    await asyncio.sleep(0.1)  # a close may arrive after the response on another connection
     closed_count = 1 if broker.port == "lane" else SLOTS + 2  # on the lane they wait without a slot, and may be nodes
     assert [client.is_closed for client in silent] == [True] * closed_count + [False] * (2 * SLOTS - closed_count)
     assert await ann.ping() == SERVED

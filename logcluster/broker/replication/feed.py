@@ -449,17 +449,16 @@ class ReplicaFeed:
 
     def _fill(self) -> None:
         """Send one message of what is ready; what is left goes in the next turn."""
+        news = []
         if self._control is None:
             news = self.collect()
             if self._responses:
                 self._control = pb.ReplicateResponse(partitions=self._take_responses())
-        else:
-            news = []
-        if news:  # what was read for a subscription comes before its end
+        if news or self._control is not None:
             failpoint("replication.feed.before_message")
+        if news:  # what was read for a subscription comes before its end
             self.stream.send_now(encode_data(news))
         elif self._control is not None:
-            failpoint("replication.feed.before_message")
             message, self._control = self._control, None
             self.stream.send_now((message.SerializeToString(),))
         if self.ready or self._responses or self._read_news or self._control is not None:

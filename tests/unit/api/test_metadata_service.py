@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from support.core.controller_bench import FOUNDED
 
 from logcluster.api.encoded_topics import CHUNK_COST
 from logcluster.api.metadata_service import MetadataServicer
@@ -97,7 +98,7 @@ def cluster(partitions: int) -> MetadataImage:
         PartitionRecord(topic_id=TOPIC_ID, partition=index, replicas=(1, 2), in_sync_replicas=(1, 2), leader_id=1)
         for index in range(partitions)
     )
-    return EMPTY.apply(records, offset=1, term=1)[0]
+    return FOUNDED.apply(records, offset=1, term=1)[0]
 
 
 class CountedTurns(LoopBudget):

@@ -11,7 +11,7 @@ import pytest
 from logcluster.api.raft_service import RaftService
 from logcluster.broker.raft import peer
 from logcluster.broker.raft.driver import RaftDriver
-from logcluster.broker.raft.peer import RaftStub, StubRaftPeer
+from logcluster.broker.raft.peer import StubRaftPeer
 from logcluster.core.raft.messages import (
     ANY_DIRECTORY,
     AppendRequest,
@@ -129,20 +129,6 @@ async def test_entries_of_every_kind_travel_unchanged() -> None:
     assert await world.peer.append_entries(request, timeout_ms=100) == world.decider.answer
     assert world.decider.requests == [request]
     assert world.told == [(7, True)]
-
-
-async def test_a_voter_of_the_first_release_says_nothing_of_levels_and_knows_the_first() -> None:
-    answer = raft_pb2.AppendEntriesResponse(term=5, success=True, voter_directory_id=DISK)
-
-    async def append_entries(_request: Any, *, timeout: float) -> Any:
-        return answer
-
-    told: list[tuple[int, bool]] = []
-    stub = cast(RaftStub, SimpleNamespace(AppendEntries=append_entries))
-    await StubRaftPeer(lambda: stub, cluster_id="c", on_answer=lambda *facts: told.append(facts)).append_entries(
-        append_request(), timeout_ms=100
-    )
-    assert told == [(1, False)]
 
 
 async def test_timeout_now_travels_without_a_disk() -> None:

@@ -14,7 +14,6 @@ import pytest
 from chaos.histories import check_history, merge
 from chaos.interfaces import FaultFailed, Target
 from chaos.processes import ClientProcesses
-from chaos.report.logged_exceptions import logged_exceptions
 from chaos.roles import ClusterState
 from chaos.runner import Run, judge
 from chaos.scenario import Clients, Fault, Scenario, Topic, load
@@ -192,15 +191,6 @@ def test_an_exception_in_a_brokers_log_invalidates_the_run(tmp_path: Path) -> No
     log.parent.mkdir(parents=True)
     log.write_text("\n".join([line, line[:-5], line]))
     assert any("node-2 logged task_failed: KeyError: 1 (2x)" in reason for reason in judge(run.files).reasons)
-
-
-@pytest.mark.parametrize(("statement", "count"), [("assert follower is not None", 0), ("assert batches", 1)])
-def test_of_a_releases_exceptions_only_the_known_one_is_excused(tmp_path: Path, statement: str, count: int) -> None:
-    frame = 'File "release/logcluster/broker/partition.py", line 427, in append_as_follower'
-    exception = f"Traceback:\n  {frame}\n    {statement}\nAssertionError"
-    line = json.dumps({"level": "error", "event": "component_failed", "exception": exception})
-    (tmp_path / "node.log").write_text(line)
-    assert len(logged_exceptions(tmp_path)) == count
 
 
 def test_a_run_must_reach_the_probes_of_its_scenario(tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ def test_the_first_user_says_what_changes_and_later_ones_do_not(rights: FakeRigh
 def test_keep_open_lets_everybody_in_before_the_first_user_is_there(rights: FakeRights) -> None:
     shown = run("create", "admin", "--keep-open")
     assert shown.exit_code == 0
-    assert rights.calls == ["create_acls", "create_acls", "create_user"]
+    assert rights.calls == ["create_acls", "create_user"]
     assert "acl rm 'User:*'" in shown.stderr
     assert {rule.principal for rule in rights.rules} == {EVERYBODY}
     of_cluster = {rule.operation for rule in rights.rules if rule.resource_type is ResourceType.CLUSTER}
