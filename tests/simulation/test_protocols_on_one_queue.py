@@ -106,7 +106,9 @@ def test_settling_a_record_of_a_deleted_topic_fails_at_once(way, is_recreated):
                         await transaction.ack(records)
 
             began_ms = cluster.world.now_ms
-            with pytest.raises(LogClusterError, match="'jobs' was deleted") as raised:
+            # The coordinator's refusal of a plain commit may arrive before the client has heard of the deletion.
+            cause = "(was deleted|does not exist)" if way == "offsets" else "was deleted"
+            with pytest.raises(LogClusterError, match=f"'jobs' {cause}") as raised:
                 await settle()
             assert raised.value.definite and cluster.world.now_ms - began_ms < 10_000
 
