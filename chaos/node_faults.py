@@ -46,7 +46,7 @@ class FaultsAtStart:
                 "links": list(self.links),
                 "disk_delay_ms": self.disk_delay_ms,
                 "clock_offset_ms": self.clock_offset_ms,
-                **({"syncs_only": True} if self.syncs_only else {}),  # unknown to earlier releases
+                "syncs_only": self.syncs_only,
             }
         )
 

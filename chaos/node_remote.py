@@ -111,8 +111,8 @@ class RemoteFaults:
         await self.ask(broker_id, "set-clock", offset_ms=self._clock_offsets_ms[broker_id])
 
     async def _send_disk_delay(self, broker_id: int) -> None:
-        scope = {"syncs_only": True} if self._syncs_only.get(broker_id) else {}  # unknown to earlier releases
-        await self.ask(broker_id, "slow-disk", delay_ms=self._disk_delays_ms[broker_id], **scope)
+        syncs_only = self._syncs_only.get(broker_id, False)
+        await self.ask(broker_id, "slow-disk", delay_ms=self._disk_delays_ms[broker_id], syncs_only=syncs_only)
 
     async def _bring_links(self, broker_ids: Iterable[int]) -> None:
         """To those that are awake; others learn of it when they resume or start."""

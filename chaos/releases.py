@@ -1,4 +1,4 @@
-"""Code of earlier versions, taken out of the repository's history: what clusters are upgraded from."""
+"""Code of earlier releases, taken out of the repository's history: what clusters are upgraded from."""
 
 from __future__ import annotations
 

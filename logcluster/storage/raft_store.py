@@ -7,7 +7,7 @@ decrease, and that nothing is newer than the stored term.
 
 RocksDB holds the GIL while it writes, so the payload of a large snapshot is written in advance, in parts: `p` + index +
 number. `n` holds the index and the number of parts, and is written with `s`. Parts that no `n` refers to belong to an
-incomplete snapshot. Clusters of the first release have no snapshots of that size.
+incomplete snapshot.
 """
 
 from __future__ import annotations
