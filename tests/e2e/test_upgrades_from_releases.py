@@ -205,7 +205,7 @@ async def test_a_broker_of_the_release_is_refused_once_the_level_has_risen(previ
 
 async def test_a_broker_does_not_join_the_release_while_it_is_held_at_an_older_level(previous: Path) -> None:
     async with cluster_of(previous, {"cluster": {"auto_upgrade": False}}, brokers=4) as cluster:
-        with pytest.raises(NotReady, match=r"(?s)running at feature level 1.*logcluster cluster upgrade"):
+        with pytest.raises(NotReady, match=r"(?s)runs the cluster at feature level 1.*logcluster cluster upgrade"):
             await replace(cluster, 3, ROOT)
         await replace(cluster, 3, previous)
         async with cluster.client() as client:

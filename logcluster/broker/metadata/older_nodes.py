@@ -8,16 +8,14 @@ from typing import Final
 import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
 from logcluster.model.errors import UnsupportedVersion
 from logcluster.model.ids import Endpoint
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb, controller_pb2_grpc
 
 PROBE_TIMEOUT_MS: Final = 1_000
-UPGRADE_HINT: Final = (
-    "stop all nodes, install this version on each, and then start them; a rolling upgrade works only from 0.14.0, "
-    "after `logcluster cluster upgrade`"
-)
+_STOP_ALL: Final = "stop all nodes, install this version on each, and then start them"
 
 
 async def older_nodes(
@@ -38,7 +36,17 @@ async def older_nodes(
 def refusal(older: pb.ProbeResponse) -> UnsupportedVersion:
     """Return the error with which this node stops because of an older one."""
     message = f"node {older.node_id} is running a release before 0.14.0, and this version cannot run beside it"
-    return UnsupportedVersion(message, hint=UPGRADE_HINT)
+    return UnsupportedVersion(message, hint=_STOP_ALL)
+
+
+def level_refusal(controller_id: int | None, feature_level: int) -> UnsupportedVersion:
+    """Return the error with which a broker stops when the active controller has not migrated the metadata."""
+    return UnsupportedVersion(
+        f"node {controller_id} runs the cluster at feature level {feature_level}, but this version needs level "
+        f"{FEATURE_LEVEL_MIN}",
+        hint=f"{_STOP_ALL}; or, if the others run 0.14.0, start this node with that release too, run "
+        "`logcluster cluster upgrade`, and then upgrade one node at a time",
+    )
 
 
 async def _probe(channels: Channels, endpoint: Endpoint, request: pb.ProbeRequest) -> pb.ProbeResponse | None:

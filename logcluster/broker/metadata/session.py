@@ -19,7 +19,7 @@ import grpc
 
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.loader import RECORDS_PER_TURN, MetadataLoader
-from logcluster.broker.metadata.older_nodes import UPGRADE_HINT
+from logcluster.broker.metadata.older_nodes import level_refusal
 from logcluster.broker.metadata.pauses import PAUSE_MS_MIN, PauseDetector
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 from logcluster.model.errors import (
@@ -398,8 +398,7 @@ class BrokerLifecycle:
         """A controller of this version migrates the metadata before it registers a broker."""
         image, registered_at = self._loader.replayed, self.broker_epoch
         if image.feature_level < FEATURE_LEVEL_MIN and registered_at is not None and image.offset >= registered_at:
-            message = f"the cluster is running at feature level {image.feature_level}, but this version needs level"
-            self._on_fatal(UnsupportedVersion(f"{message} {FEATURE_LEVEL_MIN}", hint=UPGRADE_HINT))
+            self._on_fatal(level_refusal(self._client.controller_id, image.feature_level))
 
     def _note_answered(self, sequence: int) -> None:
         """The controller had heard this heartbeat, and all before it, when it spoke."""

@@ -1,7 +1,7 @@
 """The first entry that this version writes: it founds a cluster at its feature level, or migrates older metadata.
 
 The entry does not wait for absent nodes, unlike a later rise of the level. A node that returns with an older release
-cannot read it, and stops.
+cannot read it, and is refused.
 """
 
 from __future__ import annotations

@@ -464,5 +464,5 @@ async def test_a_broker_that_an_older_controller_has_registered_ends():
     world.client.script = lambda request: pb.BrokerSessionResponse(entries=entries, is_fenced=True)
     async with world.lifecycle:
         await world.ended.wait()
-    assert "running at feature level 1" in world.fatal[0].message
+    assert "node 3 runs the cluster at feature level 1" in world.fatal[0].message
     assert not world.loader.image.is_loaded
