@@ -99,8 +99,9 @@ class TransactionMachine(ApiMachine):
             self.begin(is_for_preparing=True)
         self.send(0, "send")
         model = self.models[-1]
-        self.tokens.append(Model(self.call(model.txn.prepare), True, "prepared", model.values))
-        model.state = "prepared"
+        with expecting(None if model.is_for_preparing else InvalidTransactionState):
+            self.tokens.append(Model(self.call(model.txn.prepare), True, "prepared", model.values))
+            model.state = "prepared"
 
     @precondition(lambda self: self.tokens)
     @rule(index=PICKS, outcome=st.sampled_from(["commit", "abort"]))

@@ -62,7 +62,7 @@ def test_a_cluster_with_its_own_amqp_queues_refuses_only_while_it_follows_others
         with pika.BlockingConnection(pika.URLParameters(cluster.amqp_urls[0])) as connection:
             connection.channel().queue_declare("own", durable=True)
         wait_until(lambda: not refusal_of(cluster))
-        client.admin.create_topic("amqp.invoices", partitions=1, config=STANDBY)
+        client.admin.create_topic("amqp.invoices", partitions=1, config={**STANDBY, "queue.group": "amqp.invoices"})
         wait_until(lambda: refusal_of(cluster))
 
 
