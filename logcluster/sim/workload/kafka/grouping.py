@@ -131,13 +131,16 @@ class KafkaGroupActor(KafkaActor):
         )
         while self._has_more and not member.must_join:
             self._polls_left -= 1
+            before = dict(fetcher.positions)
             await self._read(fetcher, process)
+            if fetcher.positions == before and len(before) < len(member.assignment):
+                break  # to look up the starts of the others again
             if self.rng.random() < self._options.commit_probability:
                 await self._commit(fetcher, member)
         await self._commit(fetcher, member)
 
     async def _starts(self, cluster: Cluster, member: Member) -> dict[Partition, int]:
-        """Where the group is, or where there is something."""
+        """Where to read from. A partition whose start cannot be looked up is left out, and holds up no other."""
         before = self._group_ledger.acknowledged(map(self._named, member.assignment))
         committed = await member.committed()
         found = {
@@ -147,8 +150,11 @@ class KafkaGroupActor(KafkaActor):
         starts = {}
         for partition, offset in committed.items():
             if offset < 0 or self.ledger.topics[partition[0]].options.is_trimmed:
-                first = await list_offset(cluster, partition, EARLIEST, isolation=COMMITTED_ONLY)
-                offset = max(offset, first)
+                try:
+                    offset = max(offset, await list_offset(cluster, partition, EARLIEST, isolation=COMMITTED_ONLY))
+                except LogClusterError as error:
+                    self.ledger.count("kafka-group-read", type(error).__name__)
+                    continue
             starts[partition] = offset
         return starts
 
