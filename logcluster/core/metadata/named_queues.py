@@ -88,7 +88,8 @@ def check_not_standby(image: MetadataImage, name: str) -> None:
             raise not_created_error(name, cluster_id)
     protocol, source = _protocol_of(name), ""
     for topic in image.topics.values():
-        if _protocol_of(topic.name) == protocol and not is_internal(topic.name) and topic.name != STANDBY_JOURNAL_TOPIC:
+        kind = _protocol_of(topic.name) if is_named_queue_topic(topic.name, topic.config) else ""
+        if kind == protocol and not is_internal(topic.name) and topic.name != STANDBY_JOURNAL_TOPIC:
             source = standby_source_of(topic)
             if not source or source.endswith(STALE):
                 return

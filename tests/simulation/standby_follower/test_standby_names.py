@@ -49,6 +49,19 @@ def test_a_standby_creates_no_ordinary_topic_whose_name_begins_like_that_of_a_qu
     play(script)
 
 
+@pytest.mark.parametrize("prefix", ["amqp.", "sqs."])
+def test_an_ordinary_topic_does_not_open_a_standby_to_new_queues(prefix):
+    async def script(east, west):
+        queue = f"{prefix}orders"
+        await east.admin.create_topic(queue, partitions=1, config={"queue.group": queue})
+        await west.admin.create_topic(f"{prefix}events", partitions=1)
+        await west.follow_once(east)
+        with pytest.raises(TopicReadOnly):
+            check_not_standby(west.world.nodes[0].node.context.image(), f"{prefix}new")
+
+    play(script)
+
+
 @pytest.mark.parametrize("name", ["amqp-jobs", "sqs.jobs"])
 def test_a_group_that_is_named_after_an_ordinary_topic_keeps_its_settings(name):
     async def script(east, west):
