@@ -205,12 +205,12 @@ async def test_a_broker_of_the_release_is_refused_once_the_level_has_risen(previ
 
 async def test_a_broker_does_not_join_the_release_while_it_is_held_at_an_older_level(previous: Path) -> None:
     async with cluster_of(previous, {"cluster": {"auto_upgrade": False}}, brokers=4) as cluster:
-        with pytest.raises(NotReady, match=r"(?s)runs the cluster at feature level 1.*logcluster cluster upgrade"):
+        with pytest.raises(NotReady, match=r"(?s)runs the cluster at feature level 1.*stop all nodes"):
             await replace(cluster, 3, ROOT)
-        await replace(cluster, 3, previous)
-        async with cluster.client() as client:
-            await client.admin.upgrade_cluster()
-        await replace(cluster, 3, ROOT)
+        await cluster.processes.stop()
+        for broker_id in cluster.broker_ids:
+            await cluster.start(broker_id, wait=False)
+        await cluster.wait_ready()
 
 
 async def write_numbers(cluster: Cluster, numbers: range) -> None:

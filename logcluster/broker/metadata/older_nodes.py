@@ -44,8 +44,7 @@ def level_refusal(controller_id: int | None, feature_level: int) -> UnsupportedV
     return UnsupportedVersion(
         f"node {controller_id} runs the cluster at feature level {feature_level}, but this version needs level "
         f"{FEATURE_LEVEL_MIN}",
-        hint=f"{_STOP_ALL}; or, if the others run 0.14.0, start this node with that release too, run "
-        "`logcluster cluster upgrade`, and then upgrade one node at a time",
+        hint=_STOP_ALL,
     )
 
 
