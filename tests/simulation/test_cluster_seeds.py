@@ -5,6 +5,7 @@ A failing seed is looked into with `logcluster sim run --seed N --shrink`.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import random
 import subprocess
@@ -14,6 +15,7 @@ import pytest
 
 from logcluster.sim.ablations.profiles import draw_profile_plan
 from logcluster.sim.run import Mode, RunOptions, RunResult, run_seed
+from logcluster.sim.workload.queueing import QueueActor
 
 SEEDS_FIRST = 1
 SEEDS = 30
@@ -55,6 +57,16 @@ def test_seeds_pass(first: int) -> None:
 def test_a_seed_passes_with_each_workload_that_has_no_seeds_of_its_own(workload: str, probes: str) -> None:
     result = run(6, "promised", workload)
     assert any(hits for name, hits in result.probes.items() if name.startswith(probes)), "the workload did nothing"
+
+
+@pytest.mark.medium
+def test_a_queue_whose_backlog_stops_shrinking_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def never_settle(*_arguments) -> None:
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(QueueActor, "_handle", never_settle)
+    result = run_seed(RunOptions(seed=6, duration_ms=1_000, queues=True))
+    assert {finding.name for finding in result.findings} == {"queue-stuck"}
 
 
 @pytest.mark.medium

@@ -6,6 +6,7 @@ delays, and the driver records the outcome of each record that was not accepted.
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -139,22 +140,16 @@ class QueueEnd:
         self._options = options
         self._queues = queues
 
-    def left(self) -> dict[str, str]:
-        """Partitions that are not done, and why."""
-        found: dict[str, str] = {}
+    def remaining(self) -> float:
+        """The number of offsets that are unread or unfinished, or infinity while a partition's queue is not loaded."""
+        count = 0
         for state in self._ledger.topics[self._options.topic].keys:
             queue = self._leader_of(state.partition)
-            if queue is None:
-                found[state.key] = "no broker hosts its queue"
-                continue
-            core, end_offset = queue.core, queue.leadership.replica.last_stable_offset
-            if core is None:
-                found[state.key] = "it is not loaded"
-                continue
-            unfinished = _unfinished(core)
-            if core.read_offset < end_offset or unfinished:
-                found[state.key] = f"at {core.read_offset} of {end_offset}, unfinished {unfinished[:5]}"
-        return found
+            if queue is None or queue.core is None:
+                return math.inf
+            count += max(0, queue.leadership.replica.last_stable_offset - queue.core.read_offset)
+            count += len(_unfinished(queue.core))
+        return count
 
     def retry_late(self) -> None:
         """Do as an operator does when clocks were wrong: let records come whose time is far ahead."""

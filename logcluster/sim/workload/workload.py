@@ -488,14 +488,17 @@ class Workload:
     async def finish_queue(self, queues: Queues, timeout_ms: int = 30_000) -> None:
         """Let the workers go on until nothing is left, and write down what became of the records.
 
-        Call after `catch_up_groups`. The checker finds what is left.
+        Call after `catch_up_groups`. The checker finds what is left. The timeout restarts whenever the backlog reaches
+        a new minimum, because a queue with one record in flight can take minutes without being stuck.
         """
         if self.options.queue is None:
             return
         end = QueueEnd(self.world, self.ledger, self.options.queue, queues)
-        deadline_ms = self.world.now_ms + timeout_ms
+        deadline_ms, lowest = self.world.now_ms + timeout_ms, end.remaining()
         while True:
-            while end.left() and self.world.now_ms < deadline_ms:
+            while (remaining := end.remaining()) and self.world.now_ms < deadline_ms:
+                if remaining < lowest:
+                    deadline_ms, lowest = self.world.now_ms + timeout_ms, remaining
                 end.retry_late()
                 await self.world.sleep_ms(WAIT_INTERVAL_MS)
             rng = self._stream("workload/letters")
@@ -503,7 +506,7 @@ class Workload:
             reader.start()
             await self._wait(reader, timeout_ms)
             reader.kill("the time limit for reading dead letters expired")
-            if not end.left() or self.world.now_ms >= deadline_ms:
+            if not end.remaining() or self.world.now_ms >= deadline_ms:
                 break  # otherwise a producer that took long has written something meanwhile
         end.note(self.ledger.voice("queue-end"), reader.letters)
 

@@ -27,6 +27,7 @@ SLOW = {
     "one-partition-without-leader",
     "leaving-while-being-lost",
     "lost-and-given-back-during-a-read",
+    "slow-but-not-stuck",
     "transaction-too-large-for-its-timeout",
     "will-after-the-subscribers-left",
 }

@@ -34,6 +34,8 @@ COMMITTED_ONLY: Final = 1
 MAX_WAIT_MS: Final = 50
 FETCH_SIZE_BYTES: Final = 4_096
 REBALANCE_TIMEOUT_MS: Final = 2_000
+HURRIED_TIMEOUT_MS: Final = 4_000
+"""For the large transactions that catch up. On a slow network, they would exceed a short timeout every time."""
 
 
 class KafkaLinkActor(KafkaActor):
@@ -82,7 +84,8 @@ class KafkaLinkActor(KafkaActor):
             rebalance_timeout_ms=REBALANCE_TIMEOUT_MS,
         )
         start = self._voice.invoke("init_transactions", self.name, instance=about["instance"])
-        producer = TransactionalProducer(cluster, self.name, timeout_ms=self._options.timeout_ms)
+        timeout_ms = HURRIED_TIMEOUT_MS if self.is_hurrying else self._options.timeout_ms
+        producer = TransactionalProducer(cluster, self.name, timeout_ms=timeout_ms)
         try:
             try:
                 await producer.start()
