@@ -119,7 +119,7 @@ class Appender:
         self.throttle_ms = max(self.throttle_ms, response.throttle_ms)
         for batch, ack in zip(batches, response.partitions, strict=True):
             if ack.HasField("error"):
-                self._failed(batch, error_from_detail(ack.error))
+                self._failed(batch, self._backend.relayed(error_from_detail(ack.error), topic.topic_id))
             else:
                 self._stored(batch, ack.base_offset)
 

@@ -15,7 +15,15 @@ from logcluster.broker.requests.access import Access, Operation
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.rights.pools import Pool
 from logcluster.model.caller import Caller
-from logcluster.model.errors import BrokerNotAvailable, Disconnected, UnknownTopicOrPartition
+from logcluster.model.errors import (
+    BrokerNotAvailable,
+    Disconnected,
+    LeaderNotAvailable,
+    LogClusterError,
+    UnknownTopicId,
+    UnknownTopicOrPartition,
+)
+from logcluster.model.ids import TopicId
 from logcluster.model.names import check_topic_name
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.delegation import DelegatedChannels
@@ -80,6 +88,13 @@ class Backend:
                 f"topic {name!r} does not exist", hint=f"create it: `logcluster topic create {name}`", topic=name
             )
         return topic
+
+    def relayed(self, error: LogClusterError, topic_id: TopicId) -> LogClusterError:
+        """Return another broker's error for the client, which would give up on a topic that is only new there."""
+        topic = self.image().topics.get(topic_id)
+        if topic is not None and isinstance(error, UnknownTopicOrPartition | UnknownTopicId):
+            return LeaderNotAvailable(f"a leader does not know a partition of topic {topic.name!r}", topic=topic.name)
+        return error
 
     async def catch_up(self, offset: int) -> None:
         """Wait for metadata that another broker had. A current broker goes on without it, as after a restore."""

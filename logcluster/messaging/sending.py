@@ -30,6 +30,7 @@ from logcluster.messaging.backend import Backend
 from logcluster.messaging.batches import BATCH_SIZE_BYTES, Batch, Packing, check_count, pack
 from logcluster.model.caller import Caller
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, RequestTimedOut, UnknownTopicId
+from logcluster.model.ids import TopicId
 from logcluster.model.limits import PRODUCER_BATCHES_REMEMBERED
 from logcluster.runtime.fan_out import fan_out, together
 from logcluster.runtime.step_runner import run_in_turns
@@ -169,7 +170,7 @@ class Sending:
                 )
             except LogClusterError as error:
                 for failed in batches[position:]:
-                    failed.error = error.with_traceback(None)
+                    failed.error = backend.relayed(error.with_traceback(None), TopicId(partition.topic_id))
                 return
             batch.is_stored = True
 

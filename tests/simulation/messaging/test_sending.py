@@ -11,13 +11,15 @@ from support.sim.teams import ANN, PASSWORD, ROOT, with_teams
 from logcluster.core.messaging.producer_tokens import EPOCH_MAX, SEQUENCES_MAX, decode_token
 from logcluster.model import errors
 from logcluster.model.hashing import PARTITIONERS
+from logcluster.model.internal_topics import SCHEDULE_TOPIC
 from logcluster.model.rights import PRODUCER_BYTE_RATE, QuotaKey
 from logcluster.node.messaging import Messaging
 from logcluster.rpc.credentials import PasswordCredentials
 from logcluster.rpc.delegation import ON_BEHALF_OF_KEY, encode_caller
 from logcluster.sim.workload.messaging.client import MessagingClient, Sender, Stored
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
-from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
+from logcluster.wire.gen.logcluster.v1 import admin_pb2, messaging_pb2 as pb
+from logcluster.wire.gen.logcluster.v1.admin_pb2_grpc import AdminServiceStub
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import OutgoingRecord as Record
 
 
@@ -177,6 +179,29 @@ async def test_one_call_outlasts_a_leader_that_hangs(teams, via):
     assert (await call).offsets == [1]
     assert teams.world.now_ms - elected_ms < 200
     teams.nodes[leader].process.resume()
+
+
+@with_topic()
+async def test_a_broker_that_has_not_heard_of_a_partition_does_not_make_it_unknown(teams, via):
+    """Clients give up on an unknown partition, so only the entry broker may report one."""
+    due_ms = teams.world.driver.clock.now_ms() + 60_000
+    controller = (await teams.root.admin.describe_cluster()).controller_id
+    await Sender(via[controller], "t").send(numbered(1, deliver_at_ms=due_ms))
+    behind = teams.image(controller).topic_by_name(SCHEDULE_TOPIC).partitions[0].leader_id
+    assert behind != controller
+    (entry,) = set(teams.nodes) - {controller, behind}
+    teams.world.cut(teams.nodes[controller].process.name, teams.nodes[behind].process.name)
+    growth = admin_pb2.CreatePartitionsRequest(topic="t", partitions=2)
+    growth.assignments.add(broker_ids=[behind, entry, controller])
+    await AdminServiceStub(via[entry]._channel).CreatePartitions(growth, timeout=1)
+    records = [Record(partition=1), Record(partition=1, deliver_at_ms=due_ms)]
+    via[entry].timeout_ms = 200
+    response = await send(via[entry], await open_token(via[entry]), records)
+    teams.world.heal_all()
+    names = {index: failure.error.name for failure in response.failures for index in failure.indexes}
+    assert names == {0: "LeaderNotAvailable", 1: "LeaderNotAvailable"}
+    await teams.world.sleep_ms(2_000)
+    assert not (await send(via[entry], response.token, records)).failures
 
 
 @with_topic()
