@@ -5,7 +5,7 @@
 | a block after "... as `NAME`:" | saves it as that file |
 | a `console` block | types each `$ ` line; expects exit code 0, or N if the line says `exit code N` |
 | the lines below a command | expects each in the output, in any order; `...` matches any text |
-| `^C` below a command | presses Ctrl-C once the lines above it have appeared |
+| `^C` below a command | presses Ctrl-C shortly after the lines above it have appeared |
 | any other `python` block | runs it; a fragment may `await`, and use `asyncio`, `logcluster` and `client` |
 | `# prints: TEXT` in such a block | expects that line in its output |
 | `<!-- not run: REASON -->` before a block | skips the block |
@@ -26,6 +26,7 @@ import signal
 import subprocess
 import sys
 import textwrap
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
@@ -40,6 +41,8 @@ QUESTIONS = {r"(?i:password[\w '-]*|again): $": "a password for the manual", r"\
 INSTALLATION = ("python3 -m venv", "pip install")
 SHELL = "import os; os.login_tty(0); os.execvp('bash', ['bash', '--norc', '--noediting'])"
 SILENCE_S_MAX = float(os.environ.get("MANUAL_SILENCE_S", "300"))
+# A program that has just printed is still busy, and boto3 can lose an interrupt or deadlock on it in mid-request.
+REACTION_S = 0.5
 
 
 def missing(shown: list[str], output: str) -> list[str]:
@@ -102,6 +105,7 @@ class Terminal:
                     self._type(response + "\n")
                     output += "\n"
             if before_interrupt is not None and not missing(before_interrupt, output):
+                time.sleep(REACTION_S)
                 self._type("\x03")
                 before_interrupt = None
         return int(prompt[1]), output[: prompt.start()]
