@@ -28,7 +28,7 @@ SCHEMAS_TOPIC: Final = "_schemas"
 """The state of the schema registry. To the brokers it is an ordinary topic."""
 SCHEMAS_TOPIC_WARNING: Final = (
     f"{SCHEMAS_TOPIC} holds all schemas of the schema registry. Without it, records that were written with a schema "
-    "cannot be decoded, and a restarted registry assigns their ids to other schemas."
+    "cannot be decoded until that schema is registered again."
 )
 INTERNAL_PREFIX: Final = "__logcluster"
 CATALOG_TOPIC: Final = "__logcluster_catalog"

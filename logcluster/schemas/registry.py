@@ -307,7 +307,10 @@ class SchemaRegistry:
         """
         path = ("compatibility", "subjects", subject, "versions", version)
         try:
-            verdict = await self._call("POST", path, _Verdict, _body(schema), verbose=True)
+            # A verbose check reports an invalid schema as an incompatible one, instead of refusing it.
+            verdict = await self._call("POST", path, _Verdict, _body(schema))
+            if not verdict.is_compatible:
+                verdict = await self._call("POST", path, _Verdict, _body(schema), verbose=True)
         except SchemaNotFound as error:
             if version is None and error.facts["error_code"] in _NO_SUBJECT_OR_VERSION:
                 return []

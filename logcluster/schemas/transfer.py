@@ -120,9 +120,9 @@ def places_text(places: Sequence[tuple[str, int]]) -> str:
 async def import_all(registry: SchemaRegistry, export: Export) -> ImportResult:
     """Add the versions that the registry lacks. Repeating an incomplete import completes it.
 
-    Old records carry the exported ids, so no other schema may get one. A registry assigns ids above its highest, and
-    is therefore in `IMPORT` mode until it has the highest exported id. The subjects are in that mode until the import
-    is complete, which reserves their version numbers. A failure leaves both modes in place.
+    Old records carry the exported ids, so no other schema may get one. Some registries assign ids above their
+    highest, so the registry is in `IMPORT` mode until it has the highest exported id. The subjects are in that mode
+    until the import is complete, which reserves their version numbers. A failure leaves both modes in place.
 
     Raises:
         InvalidRequest: An id or version is taken by another schema, or a reference is missing. Nothing was imported.

@@ -190,7 +190,7 @@ def check_schemas_keep_their_ids_and_rules(opened: Opened) -> None:
             return registry.post("/subjects/orders-value/versions", json=schema)
 
         assert register('{"name":"note","type":"string"}').status_code == 409
-        assert register('{"name":"note","type":"string","default":""}').json()["id"] == 6
+        assert register('{"name":"note","type":"string","default":""}').json()["id"] > 5
 
 
 def check_a_queue_keeps_its_lease_priorities_and_message_ids(opened: Opened) -> None:

@@ -272,9 +272,15 @@ class Api:
         return await self._shown(call, state, await self._off_loop(partial(find, state, self._parser, subject, given)))
 
     async def check(self, call: Call, subject: str, number: int | None = None) -> Any:
-        state, given = await self._read(call, subject), await self._submission(call)
-        reasons = await self._off_loop(partial(registration.check, state, self._parser, subject, given, number))
-        return {"is_compatible": not reasons, **({"messages": reasons} if call.query.flag("verbose") else {})}
+        state, is_verbose = await self._read(call, subject), call.query.flag("verbose")
+        given = await self._submission(call)
+        try:
+            reasons = await self._off_loop(partial(registration.check, state, self._parser, subject, given, number))
+        except RegistryError as error:
+            if not is_verbose or error.code is not Code.INVALID_SCHEMA:
+                raise
+            reasons = [error.message]  # as in Confluent's registry
+        return {"is_compatible": not reasons, **({"messages": reasons} if is_verbose else {})}
 
     async def delete_subject(self, call: Call, subject: str) -> Any:
         decide = partial(administration.delete_subject, subject=subject, is_permanent=call.query.flag("permanent"))

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import itertools
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from logcluster.apps.schema_registry.errors import Code, RegistryError
 from logcluster.apps.schema_registry.records import Definition, Schema, Version
@@ -15,6 +16,9 @@ from logcluster.schemas.formats import check_compatibility, versions_to_check
 if TYPE_CHECKING:
     from logcluster.apps.schema_registry.inputs import Submission
     from logcluster.apps.schema_registry.parsing import Parser
+
+ASSIGNED_IDS: Final = range(10_000_000, 2_000_000_000)
+"""Above the ids of registries that count from 1, and with room for one that imports these ids and counts on."""
 
 
 def register(state: State, parser: Parser, subject: str, given: Submission) -> Outcome:
@@ -42,7 +46,7 @@ def register(state: State, parser: Parser, subject: str, given: Submission) -> O
     if (schema_id := state.id_of(definition.fingerprint)) is not None:
         version = Version(subject, number, schema_id)
         return Outcome(version, (version,))
-    schema = _new_schema(_next_id(state), definition, None)
+    schema = _new_schema(state, definition)
     version = Version(subject, number, schema.id)
     return Outcome(version, (schema, version))
 
@@ -128,7 +132,7 @@ def _import(state: State, subject: str, definition: Definition, given: Submissio
     owner = state.schemas.get(given.id)
     if owner is not None and owner.fingerprint != definition.fingerprint:
         raise RegistryError(Code.NOT_PERMITTED, f"The id {given.id} belongs or belonged to another schema.")
-    schema = _new_schema(given.id, definition, given.guid if owner is None else owner.guid)
+    schema = _new_schema(state, definition, given.id, given.guid if owner is None else owner.guid)
     if any(other.fingerprint != schema.fingerprint for other in state.by_digest.get(schema.guid, {}).values()):
         raise RegistryError(Code.NOT_PERMITTED, f"The GUID {schema.guid} belongs to another schema.")
     for known in reversed(state.versions(subject)):
@@ -143,16 +147,22 @@ def _import(state: State, subject: str, definition: Definition, given: Submissio
     return Outcome(version, (version,) if state.has_schema(given.id) else (schema, version))
 
 
-def _new_schema(schema_id: int, definition: Definition, guid: str | None) -> Schema:
+def _new_schema(state: State, definition: Definition, schema_id: int | None = None, guid: str | None = None) -> Schema:
+    """The id and GUID follow from the content: a counter would repeat itself once the topic has lost records."""
     digest = definition.fingerprint
+    for reference in definition.references:  # a subject's version may stand for another schema after such a loss
+        digest = _digest(digest, state.schemas[state.version(reference.subject, reference.version).schema_id].guid)
+    if schema_id is None:
+        candidates = (
+            ASSIGNED_IDS[int(_digest(digest, number), 16) % len(ASSIGNED_IDS)] for number in itertools.count()
+        )
+        schema_id = next(candidate for candidate in candidates if candidate not in state.schemas)
     derived = "-".join((digest[:8], digest[8:12], digest[12:16], digest[16:20], digest[20:32]))
-    return Schema(schema_id, guid or derived, digest, definition)
+    return Schema(schema_id, guid or derived, definition.fingerprint, definition)
 
 
-def _next_id(state: State) -> int:
-    if state.id_max < NUMBER_MAX:
-        return state.id_max + 1
-    return next(number for number in itertools.count(1) if number not in state.schemas)
+def _digest(digest: str, addition: str | int) -> str:
+    return hashlib.sha256(f"{digest} {addition}".encode()).hexdigest()
 
 
 def _next_number(state: State, subject: str) -> int:

@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from logcluster.apps.schema_registry.errors import StoreUnusable
 from logcluster.apps.schema_registry.records import Record, Schema, Version, decode
 from logcluster.apps.schema_registry.state import State
 from logcluster.model.internal_topics import SCHEMAS_TOPIC
 
+LOSS_ADVICE: Final = 'restore it, and see "Restoring an older backup" in the reference of the schema registry'
+
 
 def unusable(reason: str) -> StoreUnusable:
     """The error for a topic that needs an operator."""
     return StoreUnusable(f"The registry cannot use the topic {SCHEMAS_TOPIC}: {reason}.")
-
-
-def loss_advice(known: State) -> str:
-    """What to do about a topic that has lost schemas."""
-    return (
-        f"restore it with all ids up to {known.id_max}. A restarted instance would assign the lost ids to other "
-        'schemas, so first see "Restoring an older backup" in the reference of the schema registry'
-    )
 
 
 class Replay:
@@ -74,14 +70,9 @@ class Replay:
         return state
 
 
-def reassigned_ids(earlier: State, later: State) -> set[int]:
-    """The ids that belong to different schemas in the two states."""
-    return {one.id for one in earlier.schemas.values() if later.schemas.get(one.id, one).fingerprint != one.fingerprint}
-
-
 def check_continues(earlier: State, later: State) -> None:
     """Refuse a topic that was read anew and lacks an id that clients may have put into records."""
     for schema in earlier.schemas.values():
         found = later.schemas.get(schema.id)
         if found is None or found.fingerprint != schema.fingerprint:
-            raise unusable(f"it was replaced, and no longer has the schema with id {schema.id}; {loss_advice(earlier)}")
+            raise unusable(f"it was replaced, and no longer has the schema with id {schema.id}; {LOSS_ADVICE}")

@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from logcluster.apps.schema_registry.account import DENIALS, TOPIC, TRANSACTIONAL_ID
 from logcluster.apps.schema_registry.errors import Code, RegistryError, StoreUnusable
 from logcluster.apps.schema_registry.records import Origin, encode
-from logcluster.apps.schema_registry.replay import unusable
 from logcluster.apps.schema_registry.topic_log import TopicLog
 from logcluster.model.backoff import Backoff
 from logcluster.model.errors import (
@@ -102,9 +101,6 @@ class Store:
         if not self._is_failing:
             with suppress(RegistryError):
                 await self._retry(self._log.catch_up, KNOWN_WAIT_MS)
-        if self._log.reassigned and not is_enough(self._log.undisputed):
-            ids = ", ".join(map(str, sorted(self._log.reassigned)[:10]))
-            raise unusable(f"it lost records and then gave id {ids} to another schema, so such an id is not served")
         return self._log.state
 
     async def read_confirmed(self) -> State:

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from contextlib import suppress
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from logcluster.apps.schema_registry.account import TOPIC
-from logcluster.apps.schema_registry.errors import StoreUnusable
-from logcluster.apps.schema_registry.replay import Replay, check_continues, loss_advice, reassigned_ids, unusable
+from logcluster.apps.schema_registry.replay import LOSS_ADVICE, Replay, check_continues, unusable
 from logcluster.apps.schema_registry.state import State
 from logcluster.model.backoff import Backoff
 from logcluster.model.errors import LogClusterError, OffsetNotAvailable, UnknownTopicId, UnknownTopicOrPartition
@@ -32,16 +29,10 @@ class TopicLog:
     """The newest consistent state that this instance has read.
 
     Its methods raise `LogClusterError` if the cluster fails, and `StoreUnusable` if the topic cannot be used.
-
-    Attributes:
-        reassigned: The ids of `state` that the topic has given to other schemas since it lost records.
-        undisputed: `state` without the definitions of those ids.
     """
 
     def __init__(self, account: Account, clock: Clock) -> None:
-        self.state = self.undisputed = State()
-        self.reassigned: set[int] = set()
-        self._compared_end: int | None = None
+        self.state = State()
         self.exists = False
         self._account = account
         self._clock = clock
@@ -101,15 +92,9 @@ class TopicLog:
             raise offsets
         if offsets.end < self._position_min:
             self._replay = None  # if records were lost, others will take their offsets
-            if offsets.end != self._compared_end:
-                shorter = Replay(reader.topic_id, offsets.start)
-                await self._fetch(reader, shorter, offsets.end)
-                self._compared_end = offsets.end
-                with suppress(StoreUnusable):
-                    self._note_reassigned(shorter.state())
             raise OffsetNotAvailable(
                 f"{TOPIC} ends at offset {offsets.end}, but was read up to {self._position_min}; if it has lost "
-                f"records, {loss_advice(self.state)}"
+                f"records, {LOSS_ADVICE}"
             )
         replay = self._replay
         if replay is None or replay.topic_id != reader.topic_id or not replay.survives(offsets.start):
@@ -117,15 +102,8 @@ class TopicLog:
         await self._fetch(reader, replay, offsets.end)
         state = replay.state()
         if replay is not self._published:
-            self._note_reassigned(state)
             check_continues(self.state, state)
         self.state, self._published, self._position_min = state, replay, replay.position
-        self.undisputed, self.reassigned, self._compared_end = state, set(), None
-
-    def _note_reassigned(self, found: State) -> None:
-        if ids := reassigned_ids(self.state, found) - self.reassigned:
-            self.reassigned |= ids
-            self.undisputed = self.undisputed.applied(replace(self.state.schemas[one], definition=None) for one in ids)
 
     def _note_missing(self) -> None:
         self.exists, self._config_due_ms = False, 0
@@ -135,7 +113,7 @@ class TopicLog:
             self._missing_since_ms = self._clock.monotonic_ms()
         if self._clock.monotonic_ms() - self._missing_since_ms < MISSING_MS_MAX:
             raise OffsetNotAvailable(f"a broker does not know the topic {TOPIC}")
-        raise unusable(f"it was deleted; {loss_advice(self.state)}")
+        raise unusable(f"it was deleted; {LOSS_ADVICE}")
 
     async def _check_settings(self, client: Client, reader: TopicReader) -> None:
         if reader.partition_count != 1:

@@ -25,17 +25,21 @@ def eventually(ask, status, text=""):
     return reply.json()
 
 
+def path_of(registration):
+    return f"/schemas/ids/{registration.raise_for_status().json()['id']}"
+
+
 @pytest.mark.long
 def test_users_are_switched_on_while_registries_run(tmp_path):
     for name, password in (ROOT, ("registry", "registry-password")):
         (tmp_path / name).write_text(password)
     with Cluster.sync(brokers=1) as cluster, running_registry(cluster.bootstrap) as anonymous:
-        assert anonymous.request("POST", "/subjects/pay-value/versions", record("x")).json() == {"id": 1}
+        pay = path_of(anonymous.request("POST", "/subjects/pay-value/versions", record("x")))
         with running_registry(cluster.bootstrap, "--allow-host", "schemas.example") as public:
             assert "--allow-anonymous" in public.request("GET", "/subjects").json()["message"]
         with logcluster.sync.connect(cluster.bootstrap) as client:
             client.admin.create_user(*ROOT)
-        eventually(lambda: anonymous.request("GET", "/schemas/ids/1"), 401)
+        eventually(lambda: anonymous.request("GET", pay), 401)
         eventually(lambda: anonymous.request("GET", "/readyz"), 503, "--user")
         assert "--user" in anonymous.request("GET", "/subjects", auth=ROOT).json()["message"]
 
@@ -63,23 +67,23 @@ def test_users_are_switched_on_while_registries_run(tmp_path):
                     ]
                     subprocess.run([sys.executable, "-m", *shlex.split(hint), *login], check=True)
                 eventually(lambda: registry.request("GET", "/readyz"), 200)
-                check_callers(registry, admin)
+                check_callers(registry, admin, pay)
                 cluster.kill(0)
                 time.sleep(1.1)  # until the cached rights are old
-                assert registry.request("GET", "/schemas/ids/1", auth=ROOT).status_code == 200
-                assert registry.request("GET", "/schemas/ids/1").status_code == 401
+                assert registry.request("GET", pay, auth=ROOT).status_code == 200
+                assert registry.request("GET", pay).status_code == 401
                 assert "127.0.0.1" not in eventually(lambda: registry.request("GET", "/readyz"), 503)["message"]
 
 
-def check_callers(registry, admin):
-    assert registry.request("POST", "/subjects/orders-value/versions", record("y"), auth=ANN).json() == {"id": 2}
+def check_callers(registry, admin, pay):
+    orders = path_of(registry.request("POST", "/subjects/orders-value/versions", record("y"), auth=ANN))
     assert registry.request("GET", "/subjects", auth=ANN).json() == ["orders-value"]
     assert registry.request("GET", "/subjects", auth=ROOT).json() == ["orders-value", "pay-value"]
-    assert registry.request("GET", "/schemas/ids/1", auth=ANN).json()["error_code"] == 40301
+    assert registry.request("GET", pay, auth=ANN).json()["error_code"] == 40301
     assert registry.request("GET", "/subjects/a%2Fb.proto/versions", auth=ANN).json()["error_code"] == 40301
     assert registry.request("GET", "/subjects", headers={"Authorization": "Bearer made.up"}).status_code == 401
     admin.delete_acls(principal="User:ann")
-    eventually(lambda: registry.request("GET", "/schemas/ids/2", auth=ANN), 403)
+    eventually(lambda: registry.request("GET", orders, auth=ANN), 403)
     admin.delete_user("ann")
     eventually(lambda: registry.request("GET", "/subjects", auth=ANN), 401)
     eventually(lambda: registry.request("GET", "/subjects", auth=ANN), 429)

@@ -27,31 +27,35 @@ def ask(url, path, body=None):
     return httpx.request("POST" if body else "GET", url + path, json=body, trust_env=False, timeout=60).json()
 
 
+def register(url, subject, body):
+    return ask(url, f"/subjects/{subject}/versions", body)["id"]
+
+
 def test_lost_ids_keep_their_schemas_or_stay_unused(tmp_path, monkeypatch):
     recipe = PAGE.read_text().partition("### Restoring an older backup")[2]
     document = json.loads(re.search(r"```json\n(.*?)```", recipe, re.DOTALL)[1])
     lost = {"schema": '{"type":"string"}', "schemaType": "JSON", "metadata": {"properties": {"owner": "ann"}}}
+    unsaved = {"schema": '"long"'}
     with Cluster.sync(brokers=1) as cluster:
         monkeypatch.setenv("LOGCLUSTER_BOOTSTRAP", cluster.bootstrap)
         instance = partial(running_registry, cluster.bootstrap, partial(logcluster.connect, cluster.bootstrap))
         with instance() as url:
-            ask(url, "/subjects/kept-value/versions", {"schema": '"int"'})
+            kept_id = register(url, "kept-value", {"schema": '"int"'})
             run("backup", "create", tmp_path / "backups")
-            assert ask(url, "/subjects/orders-value/versions", lost) == {"id": 2}
-            assert ask(url, "/subjects/unsaved-value/versions", {"schema": '"long"'}) == {"id": 3}
+            lost_id = register(url, "orders-value", lost)
+            unsaved_id = register(url, "unsaved-value", unsaved)
             run("topic", "delete", "_schemas", "--yes")
 
             assert ask(url, "/subjects")["error_code"] == 50001
-            assert ask(url, "/schemas/ids/1?fetchMaxId=true")["maxId"] == 3
-            saved = ask(url, "/schemas/ids/2")
+            saved = ask(url, f"/schemas/ids/{lost_id}")
 
         run("backup", "restore", tmp_path / "backups", "--topic", "_schemas")
         with instance() as url:
-            document["versions"][0] = {"subject": "orders-value", "version": 1, "id": 2, **saved}
+            assert register(url, "new-value", {"schema": '"float"'}) not in (kept_id, lost_id, unsaved_id)
+            document["versions"][0] = {"subject": "orders-value", "version": 1, "id": lost_id, **saved}
             run("schema", "import", "-", "--registry-url", url, input=json.dumps(document))
 
-        with instance() as url:
-            assert [ask(url, f"/schemas/ids/{number}") for number in (1, 2)] == [{"schema": '"int"'}, lost]
-            assert ask(url, "/schemas/ids/3")["error_code"] == 40403
-            assert ask(url, "/subjects/orders-value/versions", lost) == {"id": 2}
-            assert ask(url, "/subjects/new-value/versions", {"schema": '"long"'}) == {"id": 100_001}
+            assert [ask(url, f"/schemas/ids/{one}") for one in (kept_id, lost_id)] == [{"schema": '"int"'}, lost]
+            assert ask(url, f"/schemas/ids/{unsaved_id}")["error_code"] == 40403
+            assert register(url, "orders-value", lost) == lost_id
+            assert register(url, "unsaved-value", unsaved) == unsaved_id

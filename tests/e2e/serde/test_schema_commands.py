@@ -127,7 +127,7 @@ def test_export_and_import_keep_ids(url):
 
         invoke(target.url, "mode", "--set", "READWRITE")
         fresh = register(target.url, "fresh", '"double"')["id"]
-        assert fresh > max(one["id"] for one in exported["versions"])
+        assert fresh not in {one["id"] for one in exported["versions"]}
         harmless = {"subject": "harmless", "version": 1, "id": 900, "schema": '"int"'}
         for clash, reason in (
             ({"subject": "x", "version": 1, "id": fresh, "schema": '"float"'}, "belongs to another schema"),

@@ -138,6 +138,12 @@ def test_the_invariants_hold_in_longer_runs(seed, faults):
     play(seed, faults, requests=12)
 
 
+def play_races():
+    """Two writers must meet in one subject, which not every seed brings about."""
+    for seed in range(1, 5):
+        play(seed)
+
+
 @pytest.fixture
 def without_fencing(monkeypatch):
     producer, numbers = Client.producer, itertools.count()
@@ -150,7 +156,7 @@ def without_fencing(monkeypatch):
 
 @pytest.mark.long
 def test_the_check_at_the_own_offset_is_safe_by_itself(without_fencing):
-    play(1)
+    play_races()
 
 
 def test_writers_that_neither_fence_nor_check_are_detected(without_fencing, monkeypatch):
@@ -159,7 +165,7 @@ def test_writers_that_neither_fence_nor_check_are_detected(without_fencing, monk
 
     monkeypatch.setattr(Store, "_verify", skip)
     with pytest.raises(AssertionError, match=r"do not correspond|was lost|own write|own effect"):
-        play(1)
+        play_races()
 
 
 @pytest.mark.long

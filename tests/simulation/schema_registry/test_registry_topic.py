@@ -33,6 +33,12 @@ async def add(registry, subject, body):
     return await registry.request("POST", f"/subjects/{subject}/versions", body)
 
 
+async def id_of(registry, subject, body):
+    reply = await add(registry, subject, body)
+    assert reply.code == 200, reply
+    return reply.value["id"]
+
+
 async def send(client, key, value):
     async with client.producer() as producer:
         await producer.send(TOPIC, value, key, partition=0)
@@ -57,9 +63,9 @@ def test_only_a_write_creates_the_topic():
         assert (await add(registry, "a", {"schema": "{"})).code == 42201
         assert (await registry.request("GET", "/readyz")).code == 200
         assert not await client.admin.list_topics()
-        await add(registry, "a", record("x"))
+        known = await id_of(registry, "a", record("x"))
         before = await client.reader(TOPIC).ranges()
-        assert (await add(Instance(world, "other"), "a", record("x"))).value == {"id": 1}
+        assert await id_of(Instance(world, "other"), "a", record("x")) == known
         assert await client.reader(TOPIC).ranges() == before
 
     play(script)
@@ -90,12 +96,12 @@ def test_a_foreign_topic_is_reported_and_left_alone(options, key, text):
 
 def test_a_stray_record_stops_the_registry_until_a_tombstone_withdraws_it():
     async def script(world, client, registry):
-        await add(registry, "a", record("x"))
+        known = await id_of(registry, "a", record("x"))
         await send(client, b"stray", b"\xff")
         await assert_refuses(world, registry, "another program")
-        assert (await registry.request("GET", "/schemas/ids/1")).code == 200
+        assert (await registry.request("GET", f"/schemas/ids/{known}")).code == 200
         await send(client, b"stray", None)
-        assert (await add(registry, "a", record("x", "y?"))).value == {"id": 2}
+        assert (await add(registry, "a", record("x", "y?"))).code == 200
 
     play(script)
 
@@ -113,13 +119,13 @@ def test_a_deleted_topic_is_accepted_again_only_with_its_schemas():
         await client.admin.create_topic(TOPIC, partitions=1, config=TOPIC_CONFIG)
         for key, value in backup:
             await send(client, key, value)
-        assert (await add(registry, "b", record("y"))).value == {"id": 2}
+        assert (await add(registry, "b", record("y"))).code == 200
 
     play(script)
 
 
 @pytest.mark.parametrize("keeps_topic_id", [False, True])
-def test_an_id_that_the_topic_gives_to_another_schema_is_not_served(monkeypatch, keeps_topic_id):
+def test_the_ids_that_a_restored_topic_lacks_keep_their_meaning(monkeypatch, keeps_topic_id):
     if keeps_topic_id:  # as after restoring the brokers' disks
         monkeypatch.setattr(TopicReader, "topic_id", property(lambda _: b"same", lambda *_: None), raising=False)
 
@@ -132,15 +138,38 @@ def test_an_id_that_the_topic_gives_to_another_schema_is_not_served(monkeypatch,
 
         await add(registry, "a", record("x"))
         older = await stored(client)
-        await add(registry, "b", record("y"))
+        lost = await id_of(registry, "b", record("y"))
         await add(registry, "c", record("z"))
         await restore(older)
-        assert (await add(Instance(world, "unaware"), "b", record("other"))).value == {"id": 2}
+        unaware, path = Instance(world, "unaware"), f"/schemas/ids/{lost}"
+        assert await id_of(unaware, "b", record("other")) != lost
         await world.sleep_ms(10_000)
-        replies = [await registry.request("GET", f"/schemas/ids/{number}") for number in (1, 2, 3)]
-        assert [reply.code for reply in replies] == [200, 50001, 200]
-        assert "id 2 to another schema" in replies[1].message
-        assert (await registry.request("GET", "/schemas/ids/1?fetchMaxId=true")).value["maxId"] == 3
+        assert [(await one.request("GET", path)).code for one in (registry, unaware)] == [200, 40403]
+        assert await id_of(unaware, "again", record("y")) == lost
+        assert (await unaware.request("GET", path)).value == (await registry.request("GET", path)).value
+
+    play(script)
+
+
+@pytest.mark.parametrize("loss", ["deleted", "emptied", "expired"])
+def test_an_instance_that_starts_after_a_loss_gives_no_id_a_second_meaning(loss):
+    async def script(world, client, registry):
+        lost = await id_of(registry, "a", record("account", "amount"))
+        registry.kill()
+        if loss == "deleted":
+            await client.admin.delete_topic(TOPIC)
+        else:
+            await client.admin.alter_topic(TOPIC, {"cleanup.policy": "delete"})
+            if loss == "emptied":
+                await client.admin.delete_records({(TOPIC, 0): (await client.reader(TOPIC).ranges())[0].end})
+            else:
+                await client.admin.alter_topic(TOPIC, {"retention.ms": 1, "segment.ms": 1})
+            while not (await client.reader(TOPIC).ranges())[0].start:
+                await world.sleep_ms(10_000)
+            await client.admin.alter_topic(TOPIC, {"cleanup.policy": "compact"})
+        fresh = Instance(world, "fresh")
+        assert (await add(fresh, "a", record("amount", "account"))).code == (200 if loss == "deleted" else 50001)
+        assert (await fresh.request("GET", f"/schemas/ids/{lost}")).code == (40403 if loss == "deleted" else 50001)
 
     play(script)
 
@@ -170,7 +199,7 @@ def test_compaction_removes_a_deleted_schema_but_not_its_id():
         await add(registry, "a", record("x"))
         eager = {"segment.ms": 1, "delete.retention.ms": 0, "min.cleanable.dirty.ratio": 0}
         await client.admin.alter_topic(TOPIC, eager)
-        await add(registry, "b", record("secret"))
+        removed = await id_of(registry, "b", record("secret"))
         await registry.request("DELETE", "/subjects/b")
         await registry.request("DELETE", "/subjects/b?permanent=true")
         while b"secret" in b"".join(value for _, value in await stored(client)):
@@ -179,7 +208,7 @@ def test_compaction_removes_a_deleted_schema_but_not_its_id():
             await world.sleep_ms(10_000)
         fresh = Instance(world, "fresh")
         assert (await fresh.request("GET", "/subjects?deleted=true")).value == ["a"]
-        assert (await add(fresh, "b", record("y"))).value == {"id": 3}
+        assert await id_of(fresh, "b", record("secret")) != removed
 
     play(script)
 
@@ -188,14 +217,14 @@ def test_known_ids_and_their_references_are_served_during_an_outage():
     async def script(world, client, registry):
         other = Instance(world, "other")
         await add(other, "item", record("x", name="Item"))
-        await add(
+        known = await id_of(
             other, "list", {"schema": '["Item"]', "references": [{"name": "Item", "subject": "item", "version": 1}]}
         )
         await world.sleep_ms(3_000)
         world.nodes[0].keep_down = True
         world.nodes[0].crash()
         for _ in range(2):
-            for path in ("/schemas/ids/2", "/subjects/item/versions/1", "/healthz"):
+            for path in (f"/schemas/ids/{known}", "/subjects/item/versions/1", "/healthz"):
                 started_ms = world.now_ms
                 assert (await registry.request("GET", path)).code == 200
                 assert world.now_ms - started_ms < 2_000
@@ -203,7 +232,7 @@ def test_known_ids_and_their_references_are_served_during_an_outage():
         assert (await registry.request("GET", "/readyz")).code == 503
         world.nodes[0].start()
         await world.sleep_ms(15_000)
-        assert (await add(registry, "a", record("y"))).value == {"id": 3}
+        assert (await add(registry, "a", record("y"))).code == 200
 
     play(script)
 
@@ -224,7 +253,7 @@ def test_the_open_transaction_of_a_dead_writer_delays_nobody(monkeypatch):
         doomed.kill()
         started_ms = world.now_ms
         assert (await registry.request("GET", "/subjects")).value == ["a"]
-        assert (await add(registry, "c", record("y"))).value == {"id": 2}
+        assert (await add(registry, "c", record("y"))).code == 200
         assert world.now_ms - started_ms < 1_000
 
     play(script)
@@ -265,7 +294,7 @@ def test_an_instance_behind_a_deposed_leader_does_not_call_a_new_id_unknown():
 
     async def script(world, client, registry):
         stranded = Instance(world, "stranded")
-        await add(registry, "a", record("x"))
+        known = await id_of(registry, "a", record("x"))
         assert (await stranded.request("GET", "/schemas/ids/2")).code == 40403
         leader = world.nodes[(await client.admin.describe_topic(TOPIC)).partitions[0].leader_id]
         majority = [node.process.name for node in world.nodes.values() if node is not leader]
@@ -274,9 +303,9 @@ def test_an_instance_behind_a_deposed_leader_does_not_call_a_new_id_unknown():
             world.cut(*reversed(pair))
         while (reply := await add(registry, "b", record("y"))).code != 200:
             assert reply.code in (50001, 50002)
-        assert reply.value == {"id": 2}
-        for path, code in (("/schemas/ids/1", 200), ("/schemas/ids/2", 50001), ("/subjects/b/versions/1", 50001)):
-            assert (await stranded.request("GET", path)).code == code, path
+        assert (await stranded.request("GET", f"/schemas/ids/{known}")).code == 200
+        for path in (f"/schemas/ids/{reply.value['id']}", "/subjects/b/versions/1"):
+            assert (await stranded.request("GET", path)).code == 50001, path
 
     play(script, brokers=3)
 
@@ -291,6 +320,6 @@ def test_unknown_ids_cost_at_most_one_record_a_second():
         replies.append(await registry.request("GET", "/schemas/guids/none"))
         assert {reply.code for reply in replies} == {40403} and world.now_ms - started_ms < 1_000
         assert (await stored(client))[count:] == [(BARRIER_KEY, None)]
-        assert (await add(Instance(world, "fresh"), "b", record("y"))).value == {"id": 2}
+        assert (await add(Instance(world, "fresh"), "b", record("y"))).code == 200
 
     play(script)

@@ -9,6 +9,7 @@ from support.sim.registries import record, request
 from logcluster.apps.schema_registry import app as application
 from logcluster.apps.schema_registry.access import Caller, topic_of
 from logcluster.apps.schema_registry.records import Origin, encode
+from logcluster.apps.schema_registry.registration import ASSIGNED_IDS
 from logcluster.apps.schema_registry.replay import Replay
 from logcluster.apps.schema_registry.state import State
 from logcluster.runtime.disk import InlineDisk
@@ -96,21 +97,23 @@ def referring(subject="item", version=1):
 
 
 async def test_a_schema_has_one_id_and_is_written_once(rest):
-    assert await rest.ok("POST /subjects/a/versions", record("x")) == {"id": 1}
+    first = 87_398_083  # releases must agree on it
+    assert await rest.ok("POST /subjects/a/versions", record("x")) == {"id": first}
     spaced = {"schema": json.dumps(json.loads(record("x")["schema"]), indent=4)}
-    assert [await rest.add("a", spaced), rest.store.write_count] == [1, 1]
-    assert [await rest.add("b%2Fc", record("x")), await rest.add("a", record("x", "y?"))] == [1, 2]
+    assert [await rest.add("a", spaced), rest.store.write_count] == [first, 1]
+    assert await rest.add("b%2Fc", record("x")) == first
+    second = await rest.add("a", record("x", "y?"))
 
     assert await rest.ok("GET /subjects") == ["a", "b/c"]
-    assert await rest.ok("GET /schemas/ids/1/subjects") == ["a", "b/c"]
-    assert await rest.ok("GET /schemas/ids/2/versions") == [{"subject": "a", "version": 2}]
+    assert await rest.ok(f"GET /schemas/ids/{first}/subjects") == ["a", "b/c"]
+    assert await rest.ok(f"GET /schemas/ids/{second}/versions") == [{"subject": "a", "version": 2}]
     latest = await rest.ok("GET /subjects/a/versions/latest")
     assert (
         latest == await rest.ok("GET /subjects/a/versions/-1") == await rest.ok("POST /subjects/a", record("x", "y?"))
     )
     assert list(latest) == ["subject", "version", "id", "schema"]
     assert await rest.ok("GET /subjects/a/versions/2/schema") == json.loads(latest["schema"])
-    assert (await rest.ok("GET /schemas/ids/1?fetchMaxId=true"))["maxId"] == 2
+    assert (await rest.ok(f"GET /schemas/ids/{first}?fetchMaxId=true"))["maxId"] == max(first, second)
     guid = (await rest.ok("POST /subjects/a/versions", record("x", "y?"), EXTENDED))["guid"]
     assert await rest.ok(f"GET /schemas/guids/{guid}") == {"schema": latest["schema"]}
 
@@ -173,18 +176,18 @@ async def test_a_refusal_has_its_number_and_changes_nothing(rest, line, body, co
 
 
 async def test_deletion_is_soft_first_and_never_frees_an_id(rest):
-    await rest.add("a", record("x"))
-    await rest.add("a", record("x", "y?"))
+    first, second = await rest.add("a", record("x")), await rest.add("a", record("x", "y?"))
     await rest.add("b", record("x"))
     await rest.ok("PUT /config/a", {"compatibility": "NONE"})
 
     assert await rest.ok("DELETE /subjects/a/versions/latest") == 2
     assert await rest.code("DELETE /subjects/a/versions/2") == 40406
     assert await rest.code("GET /subjects/a/versions/2") == 40402
-    assert await rest.code("GET /subjects/a/versions/2?deleted=true") == await rest.code("GET /schemas/ids/2") == 200
+    assert await rest.code("GET /subjects/a/versions/2?deleted=true") == 200
+    assert await rest.code(f"GET /schemas/ids/{second}") == 200
     assert await rest.ok("GET /subjects/a/versions?deleted_only=True") == [2]
     assert (await rest.ok("POST /subjects/a?deleted=true", record("x", "y?")))["version"] == 2
-    assert await rest.add("a", record("x", "y?")) == 2
+    assert await rest.add("a", record("x", "y?")) == second
     assert await rest.ok("DELETE /subjects/a") == [1, 3]
     assert [await rest.code("DELETE /subjects/a"), await rest.code("GET /config/a")] == [40404, 40408]
     assert [await rest.ok(f"GET /subjects?{one}=true") for one in ("no", "deleted", "deletedOnly")] == [
@@ -193,9 +196,9 @@ async def test_deletion_is_soft_first_and_never_frees_an_id(rest):
         ["a"],
     ]
     assert await rest.ok("DELETE /subjects/a?permanent=true") == [1, 2, 3]
-    assert [await rest.code("GET /schemas/ids/1"), await rest.code("GET /schemas/ids/2")] == [200, 40403]
+    assert [await rest.code(f"GET /schemas/ids/{one}") for one in (first, second)] == [200, 40403]
     assert b'\\"y\\"' not in b"".join(rest.store.compacted.values())
-    assert await rest.add("a", record("z")) == 3
+    assert await rest.add("a", record("x", "y?")) not in (first, second)
     assert await rest.ok("GET /subjects/a/versions") == [1]
 
 
@@ -240,7 +243,7 @@ async def test_a_default_of_the_wrong_type_is_accepted_but_makes_no_field_option
         fields = [{"name": name, "type": "string", "default": None} for name in names]
         return {"schema": json.dumps({"type": "record", "name": "Order", "fields": fields})}
 
-    assert await rest.add("a", with_null_defaults("x")) == 1
+    await rest.add("a", with_null_defaults("x"))
     assert await rest.code("POST /subjects/a/versions", with_null_defaults("x", "y")) == 409
 
 
@@ -281,17 +284,14 @@ async def test_an_import_keeps_ids_versions_and_guids(rest):
     assert await rest.code("POST /subjects/b/versions", record("y", id=100)) == 42205
     assert await rest.add("b", record("x", id=100)) == 100
     await rest.ok("PUT /mode", {"mode": "READWRITE"})
-    assert await rest.add("c", record("y")) == 101
-    await rest.ok("PUT /mode/b?force=true", {"mode": "IMPORT"})
-    await rest.add("b", record("last", id=2**31 - 1))
-    assert await rest.add("d", record("z")) == 1
+    assert await rest.add("c", record("y")) in ASSIGNED_IDS
 
 
 async def test_a_read_only_subject_still_answers_for_its_schemas(rest):
-    await rest.add("a", record("x"))
+    known = await rest.add("a", record("x"))
     await rest.ok("PUT /mode/a", {"mode": "READONLY"})
 
-    assert await rest.add("a", record("x")) == 1
+    assert await rest.add("a", record("x")) == known
     assert await rest.code("POST /subjects/a/versions", record("x", "y?")) == 42205
     assert await rest.code("DELETE /subjects/a") == await rest.code("PUT /config/a", {"compatibility": "NONE"}) == 42205
     assert await rest.ok("DELETE /mode/a") == {"mode": "READONLY"}
@@ -308,7 +308,7 @@ async def test_lists_have_pages_and_prefixes(rest):
     assert await rest.ok("GET /subjects?subjectPrefix=a&offset=1&limit=-1") == ["a2", "a3"]
     assert await rest.ok("GET /subjects?subjectPrefix=:*:&offset=2&limit=1") == ["a3"]
     assert [one["version"] for one in await rest.ok("GET /schemas?subjectPrefix=b")] == [1, 2]
-    assert [one["id"] for one in await rest.ok("GET /schemas?latestOnly=true&offset=2")] == [1, 2]
+    assert [one["version"] for one in await rest.ok("GET /schemas?latestOnly=true&offset=2")] == [1, 2]
 
 
 async def test_a_subject_follows_the_rights_of_its_topic(rest):
@@ -413,3 +413,43 @@ async def test_a_schema_is_not_refused_to_a_reader_because_of_a_stale_state(rest
         *(f"/subjects/{subject}/versions/1" for subject in ("item", "orders-key")),
     ):
         assert await rest.code(f"GET {path}") == 200, path
+
+
+async def test_a_registry_that_lost_its_schemas_gives_an_id_to_the_same_schema_only(rest):
+    lost, fresh = await rest.add("a", record("account", "amount")), Rest()
+
+    assert await fresh.add("a", record("amount", "account")) != lost
+    assert await fresh.code(f"GET /schemas/ids/{lost}") == 40403
+    assert await fresh.add("a", record("account", "amount")) == lost
+
+
+async def test_the_id_and_guid_of_a_schema_depend_on_what_its_references_stand_for():
+    async def identity(*fields):
+        rest = Rest()
+        await rest.add("item", record(*fields, name="Item"))
+        await rest.add("cart", referring())
+        order = {"schema": '["Cart"]', "references": [{"name": "Cart", "subject": "cart", "version": 1}]}
+        reply = await rest.ok("POST /subjects/order/versions", order, EXTENDED)
+        return {reply["id"], reply["guid"]}
+
+    assert await identity("x", "y") == await identity("x", "y")
+    assert not await identity("x", "y") & await identity("y", "x")
+
+
+async def test_an_id_that_is_taken_is_passed_over(rest):
+    wanted = await Rest().add("a", record("x"))
+    await rest.ok("PUT /mode/other", {"mode": "IMPORT"})
+    await rest.add("other", record("y", id=wanted))
+
+    assert await rest.add("a", record("x")) != wanted
+    assert await rest.ok(f"GET /schemas/ids/{wanted}/subjects") == ["other"]
+
+
+@pytest.mark.parametrize("end", ["", "/latest"])
+async def test_a_verbose_check_reports_an_invalid_schema_as_incompatible(rest, end):
+    await rest.add("a", record("x"))
+    line, invalid = f"POST /compatibility/subjects/a/versions{end}", {"schema": '{"type": "unknown"}'}
+
+    verdict = await rest.ok(f"{line}?verbose=true", invalid)
+    assert verdict["is_compatible"] is False and verdict["messages"][0].startswith("Invalid schema")
+    assert await rest.code(line, invalid) == 42201

@@ -12,6 +12,7 @@ from typer.testing import CliRunner
 from logcluster.apps.schema_registry.access import Caller
 from logcluster.apps.schema_registry.app import RegistryApp
 from logcluster.apps.schema_registry.records import Origin
+from logcluster.apps.schema_registry.registration import ASSIGNED_IDS
 from logcluster.apps.schema_registry.state import State
 from logcluster.cli.root import build
 from logcluster.runtime.disk import InlineDisk
@@ -111,23 +112,23 @@ async def test_an_import_that_is_killed_after_any_write_keeps_its_ids_and_can_be
             break
         except Killed:
             server.writes_left = None
-        assert await new_id("new") in (None, 5)
+        assert await new_id("new") not in (1, 2, 3, 4)
         assert (await load()).is_closed == (await new_id("new") is None)
         await assert_complete()
     assert count > 10
     server.writes_left = None
-    assert await new_id("new") == 5
+    assert await new_id("new") in ASSIGNED_IDS
 
 
 @pytest.mark.parametrize(
-    ("spoiled", "refused", "next_id"), [((2, 3), ["1 of b", "1 of c"], 5), ((4,), ["2 of b"], None)]
+    ("spoiled", "refused", "is_open"), [((2, 3), ["1 of b", "1 of c"], True), ((4,), ["2 of b"], False)]
 )
-async def test_all_refusals_are_reported_and_their_ids_and_versions_stay_reserved(serve, spoiled, refused, next_id):
+async def test_all_refusals_are_reported_and_their_ids_and_versions_stay_reserved(serve, spoiled, refused, is_open):
     serve()
     result = await load(*spoiled)
     assert [text.partition(":")[0] for text in result.refusals] == [f"version {place}" for place in refused]
     assert result.imported_count == 4 - len(refused)
-    assert (await new_id("new"), await new_id("b")) == (next_id, None)
+    assert (await new_id("new") is not None, await new_id("b")) == (is_open, None)
     assert not (await load()).refusals
     await assert_complete()
 
