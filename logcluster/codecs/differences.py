@@ -71,7 +71,7 @@ def _difference(sent: Any, read: Any) -> str:
     """The remedy for two unequal values without parts; empty if they count as the same."""
     if isinstance(sent, datetime.datetime) and isinstance(read, datetime.datetime):
         if (sent.tzinfo is None) != (read.tzinfo is None):
-            return "" if sent.timestamp() == read.timestamp() else _HINT  # Avro stores a naive time as local
+            return _HINT
         # A time in the repeated hour of a clock change never equals one of another zone.
         return f"an offset must be whole minutes, {_HINT}" if sent - read else ""
     if isinstance(sent, msgspec.Raw) or (isinstance(sent, Enum) and sent.value is read):

@@ -51,6 +51,8 @@ class WritingSteps:
         if kind in _FORMATS:
             return partial(_number, kind, field)
         logical = definition.get("logicalType", "")
+        if logical.startswith("timestamp-"):
+            return partial(_instant, logical, field)
         return partial(_time, logical, field) if logical.startswith(("date", "time-", "local-")) else None
 
     def _definition(self, schema: Any) -> Any:
@@ -150,6 +152,15 @@ def _number(kind: str, field: str, plain: Any, _source: Any) -> Any:
         if stored == plain or (not isinstance(plain, int) and (stored or math.isnan(plain))):
             return plain
     raise ValueError(f"{field} is {plain!r:.80}, which Avro's {kind} cannot hold")
+
+
+def _instant(logical: str, field: str, plain: Any, _source: Any) -> Any:
+    if isinstance(plain, datetime.datetime) and plain.utcoffset() is None:
+        raise ValueError(
+            f"{field} has no time zone, which Avro's {logical} needs; call `astimezone()` if it is local time, or "
+            f"declare the field as `Annotated[datetime, msgspec.Meta(tz=False)]`, `NaiveDatetime` or local-{logical}"
+        )
+    return plain
 
 
 def _time(logical: str, field: str, plain: Any, _source: Any) -> Any:

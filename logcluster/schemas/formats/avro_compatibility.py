@@ -17,6 +17,7 @@ from avro.errors import AvroException
 from avro.name import Names
 from avro.schema import make_avsc_object
 
+from logcluster.schemas.formats.avro_logical import logical_attributes
 from logcluster.schemas.formats.json_text import quote
 from logcluster.schemas.formats.limits import Budget
 
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 _INCOMPATIBLE: Final = SchemaCompatibilityResult(SchemaCompatibilityType.incompatible)
 _NAMED: Final = ("record", "enum", "fixed")
 _STRUCTURE: Final = {"array": "items", "map": "values", "enum": "symbols", "fixed": "size"}
+_MEANING: Final = "meaning"
+"""The property that describes a logical type. Apache's checker ignores those, and Java applies the reader's."""
 
 
 def compare(reader: ParsedAvro, writer: ParsedAvro, budget: Budget) -> Iterator[str]:
@@ -56,6 +59,8 @@ def _structure(node: Any, unwritten: dict[str, dict[str, Any]]) -> Any:
         return [_structure(branch, unwritten) for branch in node]
     kind = "record" if node["type"] == "error" else node["type"]
     kept: dict[str, Any] = {"type": kind}
+    if logical := logical_attributes(node):
+        kept[_MEANING] = logical["logicalType"] + (f" with scale {logical['scale']}" if "scale" in logical else "")
     if kind in _NAMED:
         kept |= {"name": node["name"], "aliases": node.get("aliases", [])}
     if kind == "record":
@@ -100,6 +105,8 @@ class _Checker(ReaderWriterCompatibilityChecker):
             if reader.type == writer.type == "enum":
                 self._budget.spend((len(reader.symbols) + len(writer.symbols)) // 100)
             if reader.type == writer.type == "record" and not schema_name_equals(reader, writer):
+                return _INCOMPATIBLE
+            if _changes_meaning(reader, writer):
                 return _INCOMPATIBLE
             pair, start = ReaderWriter(reader, writer), len(self._passed)
             is_new = pair not in self.memoize_map
@@ -187,6 +194,9 @@ class _Checker(ReaderWriterCompatibilityChecker):
                     yield f"{path}: the reader's union has no branch for the writer's {_describe(writer)}"
                 else:
                     yield from self.explain(similar, writer, path)
+            elif _changes_meaning(reader, writer):
+                new, old = reader.props[_MEANING], writer.props[_MEANING]
+                yield f"{path}: the reader's {new} would change the writer's {old}; add a new field instead"
             elif _same_kind(reader, writer):
                 yield from self._explain_contents(reader, writer, path)
             else:
@@ -221,6 +231,10 @@ class _Checker(ReaderWriterCompatibilityChecker):
 
 def _names(field: Any) -> list[str]:
     return list(dict.fromkeys((field.name, *field.props.get("aliases", ()))))
+
+
+def _changes_meaning(reader: Any, writer: Any) -> bool:
+    return _MEANING in reader.props and _MEANING in writer.props and reader.props[_MEANING] != writer.props[_MEANING]
 
 
 def _same_kind(reader: Any, writer: Any) -> bool:

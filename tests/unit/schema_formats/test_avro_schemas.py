@@ -35,6 +35,10 @@ def decimal(scale):
     return {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": scale}
 
 
+def logical(name, kind="long"):
+    return {"type": kind, "logicalType": name}
+
+
 def linked(value):
     return record("Node", field("next", ["null", "Node"]), field("value", value))
 
@@ -139,7 +143,7 @@ def test_an_invalid_schema_is_refused(document, message):
         (linked("int"), linked("long")),
         ("long", {"type": "long", "logicalType": "timestamp-millis"}),
         ("long", {"type": "long", "logicalType": "custom"}),
-        (decimal(2), decimal(3)),
+        (decimal(2), decimal(2) | {"precision": 12}),
     ],
 )
 def test_compatible_changes(writer, reader):
@@ -158,6 +162,11 @@ def test_compatible_changes(writer, reader):
         (record("A"), record("B"), "add the alias A to the reader"),
         (record("x.Old"), record("y.New", aliases=["Old"]), "add the alias x.Old"),
         (enum("A", "B", default="A"), enum("A"), "lacks the writer's symbols B"),
+        (decimal(2), decimal(3), "the reader's decimal with scale 3 would change the writer's decimal with scale 2"),
+        (fixed(4) | decimal(2) | {"type": "fixed"}, fixed(4) | decimal(3) | {"type": "fixed"}, "with scale 3"),
+        (logical("timestamp-millis"), ["null", logical("timestamp-micros")], "reader's timestamp-micros would change"),
+        (logical("timestamp-micros"), logical("local-timestamp-micros"), "the writer's timestamp-micros"),
+        (logical("date", "int"), logical("timestamp-millis"), "the writer's date"),
         (fixed(4), fixed(8), "8 bytes in the reader and 4 in the writer"),
         ({"type": "map", "values": "long"}, {"type": "map", "values": "int"}, "the value{}: "),
         ({"type": "array", "items": linked("long")}, {"type": "array", "items": linked("int")}, "the value[].value: "),

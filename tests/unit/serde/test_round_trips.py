@@ -31,12 +31,12 @@ RELEASED = json.loads(Path(__file__).with_name("written_by_0_13_0.json").read_te
 """A digest of the schema, and the payload, of each example that this release read back."""
 BEYOND_LIMITS = {
     **dict.fromkeys(["large int", "large decimal", "precise decimal", "padded decimal"], (Avro,)),
-    **dict.fromkeys(["aware time", "extras", "excluded invalid"], (Avro,)),
+    **dict.fromkeys(["naive", "aware time", "extras", "excluded invalid"], (Avro,)),
     **dict.fromkeys(["nan", "binary", "odd offset", "optional keys", "mixed keys", "not in checked init"], JSON),
     **dict.fromkeys(["flags", "infinity", "base64", "skipped none"], (JsonSchema,)),
     **dict.fromkeys(["growing validator", "growing", "overwritten"], ALL),
 }
-CONVERTED = {"naive": (Avro,), "lossy serializer": ALL}
+CONVERTED = {"lossy serializer": ALL}
 """Conversions that the manual describes or the application has asked for. Released programs rely on them."""
 SUPPORTED = [
     *["computed", "excluded factory", "excluded secret", "serializer", "untyped serializer", "seconds serializer"],
@@ -117,9 +117,25 @@ def test_each_feature_alone(codec_of):
             raise
 
 
-def test_a_given_schema_may_convert_times_but_nothing_else():
+@pytest.mark.parametrize("unit", ["millis", "micros"])
+def test_a_time_without_a_zone_is_refused_as_an_instant(unit):
+    naive, timed = NOON.replace(tzinfo=None), data(dt.datetime)
+    text = Avro(timed).schema.text.replace("micros", unit)
+    optional = ["null", {"type": "long", "logicalType": f"timestamp-{unit}"}]
+    for codec, value in (
+        (Avro(timed), timed(naive)),
+        (Avro(timed, schema=text), timed(naive)),
+        (Avro(text), {"my_x": naive}),
+        (Avro({"type": "array", "items": optional}), [None, naive]),
+    ):
+        with pytest.raises(ValueError, match="has no time zone"):
+            write(codec, value)
+
+
+def test_a_given_schema_may_round_times_but_nothing_else():
     timed, sparse = data(dt.datetime), struct(int, 1, omit_defaults=True)
-    assert write(Avro(timed, schema=Avro(timed).schema.text), timed(NOON.replace(tzinfo=None)))
+    in_milliseconds = Avro(timed, schema=Avro(timed).schema.text.replace("micros", "millis"))
+    assert write(in_milliseconds, timed(NOON.replace(microsecond=1)))
     with pytest.raises(ValueError, match="`my_x` would be read as another value"):
         write(Avro(sparse, schema=Avro(struct(int, 2)).schema.text), sparse())
 
