@@ -399,10 +399,9 @@ class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     )
     """Maximum size of the metadata that is committed with an offset."""
     offsets_retention_ms: ClusterWide[Annotated[int, Meta(ge=1)]] = 7 * 24 * 60 * 60 * 1000
-    """Committed offsets of topics that no member subscribes to are deleted after this long. A queue without workers
-    keeps its progress, but then counts as abandoned."""
+    """Committed offsets of topics that no member subscribes to are deleted after this long."""
     offsets_retention_check_interval_ms: ClusterWide[Milliseconds] = 600_000
-    """How often the broker checks for expired offsets and abandoned queues."""
+    """How often the broker checks for expired offsets and the queues of deleted topics."""
     cache_keys_max: ClusterWide[Annotated[int, Meta(ge=0)]] = COORDINATOR_CACHE_KEYS_MAX
     """Number of keys of idle groups that a broker keeps in memory. Other keys are read from disk on demand."""
     rewrite_bytes_min: ClusterWide[Annotated[int, Meta(ge=1_024)]] = 4 * MIB

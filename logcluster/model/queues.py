@@ -166,8 +166,6 @@ class QueueProgress:
         taken_ahead: further records that are finished, because their priority let them overtake others.
         session_count: the number of sessions when this was written.
         first_partition_count: the partition count of the topic when the queue was created; 0 if unknown.
-        idle_since_ms: since when the queue has had no worker, by the wall clock; 0 if it has one or the time is
-        unknown. idle_expired_count: the records that have expired into the dead-letter topic since then.
         reserved_offset: records below it may have been in flight; see `core.queues.relayed`.
         had_consumer: a consumer of the relay has subscribed at some time.
         leases: further tracked records, which are in their first lease; see `core.queues.lease_runs`.
@@ -182,8 +180,6 @@ class QueueProgress:
     session_count: int = 0
     dead_letters: DeadLetterBatch | None = None
     first_partition_count: int = 0
-    idle_since_ms: int = 0
-    idle_expired_count: int = 0
     taken_ahead: TakenAhead | None = None
     reserved_offset: int = 0
     had_consumer: bool = False
@@ -230,7 +226,6 @@ class QueuePolicy:
         end_action: "block" stops delivery from the partition at the failed record until an operator decides.
         dead_letter_topic: by default `dlq.GROUP`.
         expired_action: the action for records that outlive their time to live or the topic's retention.
-        idle_expired_count_max: without workers, at most this many records of a partition expire into dead letters.
         lock_duration_ms: how long an acquired record stays locked.
         in_flight_count_max: the maximum number of acquired records per partition.
         start: where a new queue starts. Partitions that are added later start at their first record.
@@ -251,7 +246,6 @@ class QueuePolicy:
     end_action: Literal["dead-letter", "drop", "block", "route"] = "dead-letter"
     dead_letter_topic: str = ""
     expired_action: Literal["dead-letter", "drop", "route"] = "dead-letter"
-    idle_expired_count_max: int = 10_000
     lock_duration_ms: int = 30_000
     in_flight_count_max: int = 10_000
     start: Literal["earliest", "latest"] = "earliest"

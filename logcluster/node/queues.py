@@ -83,7 +83,6 @@ class Queues(Component):
                 access=context.access,
             ),
             add_to_transaction=context.add_to_transaction,
-            idle_ms_max=groups.offsets_retention_ms,
             may_be_fenced=context.lifecycle.may_be_fenced,
             was_paused=context.lifecycle.pauses.is_recovering,
             may_be_replaced=context.isolation.may_be_replaced,
@@ -103,7 +102,6 @@ class Queues(Component):
 
     def _reconfigure(self, coordinator: QueueCoordinator, groups: GroupsSection) -> None:
         coordinator.retention_ms = groups.offsets_retention_ms
-        self.host.set_idle_ms_max(groups.offsets_retention_ms)
         self.local_states.sweep_interval.set_length(groups.offsets_retention_check_interval_ms)
 
     def requests(self) -> QueueRequests:

@@ -186,7 +186,7 @@ def test_parked_records_end_like_others(how, order):
         "purge": lambda: core.waiting.purge(10),
         "delete": lambda: core.forget_deleted(6),
         "compact": lambda: core.forget_compacted(range(6)),
-        "retention": lambda: core.expire_below(6, 100, WALL_MS),
+        "retention": lambda: core.expire_below(6, 100),
         "overflow": lambda: core.waiting.end_oldest(6, "overflow"),
         "ttl": lambda: core.set_expiries([(offset, WALL_MS + 1) for offset in range(6)]),
     }[how]()

@@ -92,25 +92,6 @@ def test_a_delayed_message_that_was_read_by_a_clock_that_was_behind_is_delivered
     play(script, brokers=1, settings={"node.clock_jump_grace_ms": 1_000})
 
 
-def test_a_queue_is_not_abandoned_because_its_worker_left_while_the_clock_was_behind():
-    async def script(scene):
-        admin = scene.client.admin
-        await admin.create_topic("t", partitions=1)
-        await restart(scene, -720 * HOUR_MS)
-        async with scene.client.queue("t", group="g") as queue:
-            await queue.read(1, timeout_ms=500)
-        await scene.world.sleep_ms(500)
-        await restart(scene)
-        async with scene.client.producer() as producer:
-            await producer.send("t", b"job")
-        await admin.alter_topic("t", {"retention.ms": "1"})
-        await scene.world.sleep_ms(4_000)
-        assert list(await admin.list_offsets("t", "earliest")) == [1]
-        assert "dlq.g" in await admin.list_topics()
-
-    play(script, brokers=1, settings={"broker.retention_check_interval_ms": 500})
-
-
 def test_an_expired_queue_that_waits_searches_its_log_once(monkeypatch):
     async def script(scene):
         await scene.declare(x_message_ttl=HOUR_MS, **DELAY_QUEUE)

@@ -49,22 +49,12 @@ def test_doctor_names_a_topic_whose_default_retention_will_delete_dead_letters(c
     backups.play(script)
 
 
-@pytest.mark.parametrize("then", ["deletes", "broker restarts", "extends"])
-def test_a_queue_that_is_received_from_by_lease_is_not_abandoned(monkeypatch, then):
-    if then == "extends":  # the lease outlasts the time that was first asked for
-        monkeypatch.setattr("logcluster.core.queues.idleness.Idleness.expect_worker", lambda *_: None)
-
-    async def script(world, client):
+def test_the_deprecated_limit_on_expired_records_drops_none():
+    async def script(_world, client):
         await client.admin.create_topic("t", partitions=1, config={"queue.group": "g"})
         await client.admin.alter_group_config("g", {"queue.idle.expired.max": 2})
         await backups.send(client, "t", [b"job"] * 6, ttl_ms=10_000)
-        leases = client.leases("t", group="g")
-        (job,) = await leases.receive(1, wait_ms=2_000)
-        if then != "extends":
-            await leases.delete(job.receipt)
-        if then == "broker restarts":
-            world.nodes[0].crash()
         await asyncio.sleep(20)
-        assert (await client.dead_letters.groups())[0].undecided_count == 5
+        assert (await client.dead_letters.groups())[0].undecided_count == 6
 
     backups.play(script)

@@ -31,7 +31,7 @@ def test_a_leader_applies_retention_early_for_a_follower_that_is_short_of_space(
 
 
 @pytest.mark.parametrize(("free_reserves", "is_full"), [(1.8, False), (1.1, True)])
-def test_only_a_full_disk_deletes_jobs_without_their_dead_letters(free_reserves, is_full):
+def test_jobs_outlast_retention_until_there_is_room_for_their_dead_letters(free_reserves, is_full):
     reserve_bytes = 10 * RESERVE_BYTES
 
     async def script(world, client):
@@ -43,7 +43,27 @@ def test_only_a_full_disk_deletes_jobs_without_their_dead_letters(free_reserves,
         disk = world.nodes[0].disk
         disk.capacity_bytes = disk.used_bytes() + int(reserve_bytes * free_reserves)
         await world.sleep_ms(15_000)
+        if is_full:
+            assert await backups.start_of(client, "t") < 2
+            disk.capacity_bytes += 10 * reserve_bytes
+            await world.sleep_ms(15_000)
         assert await backups.start_of(client, "t") == 2
-        assert [one.undecided_count for one in await client.dead_letters.groups()] == ([] if is_full else [1])
+        assert [one.undecided_count for one in await client.dead_letters.groups()] == [1]
 
     backups.play(script, settings={**backups.EAGER, "data.reserve_bytes": reserve_bytes})
+
+
+def test_a_queue_that_drops_expired_jobs_lets_retention_free_a_full_disk():
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1, config={"retention.ms": 5_000, "queue.group": "g"})
+        await backups.send(client, "t", [b"job"])
+        await world.sleep_ms(1_000)
+        disk = world.nodes[0].disk
+        disk.capacity_bytes = disk.used_bytes() + 11 * RESERVE_BYTES
+        await world.sleep_ms(15_000)
+        assert await backups.start_of(client, "t") == 0
+        await client.admin.alter_group_config("g", {"queue.expired.action": "drop"})
+        await world.sleep_ms(5_000)
+        assert await backups.start_of(client, "t") == 1
+
+    backups.play(script, settings={**backups.EAGER, "data.reserve_bytes": 10 * RESERVE_BYTES})

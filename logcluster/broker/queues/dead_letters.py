@@ -21,6 +21,7 @@ from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model import limits
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import (
+    DiskFull,
     InvalidProducerEpoch,
     LogClusterError,
     MessageTooLarge,
@@ -316,6 +317,13 @@ class DeadLetterCopier:
                 self._core.ended.cancel_batch()
                 self._on_change()
             return
+        except DiskFull:
+            # Dropping expired records is how an operator lets retention make room.
+            if self._may_go_on() and self._core.ended.drops_batch:
+                self._core.ended.cancel_batch()
+                self._on_change()
+                return
+            raise
         failpoint("queue.dead_letters.sent")
         if not self._may_go_on():
             return

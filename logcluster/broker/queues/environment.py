@@ -57,7 +57,6 @@ class Environment:
         scope: owns the queues' tasks.
         letters: the dead-letter topics.
         image: returns the newest metadata.
-        idle_ms_max: a queue without workers is abandoned after this time.
         creator_of: returns the user who declared the named queue of a topic, or an empty string.
         named_queue_of: returns the AMQP or cloud queue of a topic. It may be outdated unless `is_catalog_current`.
         consumer_count_of: counts the consumers and workers of a topic's queue, if AMQP clients are attached to it.
@@ -78,7 +77,6 @@ class Environment:
     scope: TaskScope
     letters: DeadLetterTopics
     image: Callable[[], MetadataImage]
-    idle_ms_max: int
     pools: Pools
     creator_of: Callable[[TopicId], str] = lambda _: ""
     named_queue_of: Callable[[TopicId], NamedQueue | None] = lambda _: None

@@ -11,18 +11,14 @@ log = get_logger("queues")
 class QueueEvents:
     """Remembers what has been logged, so that each change is logged once."""
 
-    __slots__ = ("_blocked_offset", "_group", "_has_abandoned", "_partition")
+    __slots__ = ("_blocked_offset", "_group", "_partition")
 
     def __init__(self, group: str, partition: str) -> None:
         self._group, self._partition = group, partition
         self._blocked_offset: int | None = None
-        self._has_abandoned = False
 
     def follow(self, core: QueuePartitionState) -> None:
         """Log what has changed since the last call."""
-        if core.has_abandoned and not self._has_abandoned:
-            self._has_abandoned = True
-            log.warning("queue_abandoned", group=self._group, partition=self._partition)
         offset = core.blocked_offset
         if offset == self._blocked_offset:
             return

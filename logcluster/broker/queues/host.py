@@ -26,7 +26,6 @@ from logcluster.core.metadata.named_queues import refuse_named_queue
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.queues.counts import CountBook
 from logcluster.core.queues.deliveries import Settlement
-from logcluster.core.queues.idleness import IDLE_MS_MAX
 from logcluster.core.queues.waiting import RecordCounts
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
@@ -62,7 +61,6 @@ class LocalQueues:
         random: returns a number from 0 to 1.
         letters: the dead-letter topics.
         add_to_transaction: contacts a transaction's coordinator.
-        idle_ms_max: a queue without workers is abandoned after this time.
     """
 
     def __init__(  # noqa: PLR0913 - everything that queues need
@@ -78,7 +76,6 @@ class LocalQueues:
         random: Callable[[], float],
         letters: DeadLetterTopics,
         add_to_transaction: AddToTransaction,
-        idle_ms_max: int = IDLE_MS_MAX,
         may_be_fenced: Callable[[], bool] = lambda: False,
         was_paused: Callable[[], bool] = lambda: False,
         may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False,
@@ -101,7 +98,6 @@ class LocalQueues:
             scope=self._scope,
             letters=letters,
             image=image,
-            idle_ms_max=idle_ms_max,
             pools=pools or Pools(clock),
             may_be_fenced=may_be_fenced,
             was_paused=was_paused,
@@ -127,14 +123,6 @@ class LocalQueues:
         """End every queue."""
         self.end()
         await self._scope.close()
-
-    def set_idle_ms_max(self, idle_ms_max: int) -> None:
-        """Change the time after which a queue without workers is abandoned, also for the queues in memory."""
-        self._environment.idle_ms_max = idle_ms_max
-        for group in self._groups.values():
-            for queue in group.queues.values():
-                if queue.core is not None:
-                    queue.core.set_idle_ms_max(idle_ms_max)
 
     def route_with(self, router: Router) -> None:
         """Set what takes the records whose action is `route`. Until then, they wait."""

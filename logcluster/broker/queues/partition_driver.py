@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
-from logcluster.broker.cluster_clock import is_certain
 from logcluster.broker.queues.budget import QueueBudget
 from logcluster.broker.queues.dead_letters import DeadLetterCopier
 from logcluster.broker.queues.environment import Environment
@@ -184,11 +183,10 @@ class QueuePartitionDriver:
             wall_ms=environment.clock.now_ms(),
             counts=environment.counts.of(self.name.group, self.topic),
             first_partition_count=beginning.first_partition_count,
-            idle_ms_max=environment.idle_ms_max,
         )
         self._charge(core)
         self._expiry.resume(core)
-        self._follow_time(core)
+        core.set_gap(self._expiry.gap)
         self.reader.core, self.reader.charge = core, self._charge
         self.reader.follow_delay()
         self.reader.require_scan()
@@ -312,7 +310,7 @@ class QueuePartitionDriver:
             self._settle_early()  # first, so that the records are not handed out in between
         if not self._is_touched and self.core is not None and self.limit is None and self.is_awaited:
             # Waiting consumers go first, so that one `_after_change` covers both the read and the delivery.
-            self._follow_time(self.core)
+            self.core.set_gap(self._expiry.gap)
             self._on_available(self)
         self._touch()
 
@@ -687,13 +685,9 @@ class QueuePartitionDriver:
         self.changed.notify()
         clock = self._environment.clock
         now_ms = clock.monotonic_ms()
-        self._follow_time(core)
+        core.set_gap(self._expiry.gap)
         if (deadline_ms := core.next_deadline_ms(now_ms, clock.now_ms())) is not None:
             self._timer.set(min(deadline_ms, now_ms + TIMER_MS_MAX), now_ms, self._on_timer)
-
-    def _follow_time(self, core: QueuePartitionState) -> None:
-        core.set_gap(self._expiry.gap)
-        core.set_time_certain(is_certain(self._environment.clock))
 
     def _allow_for_pause(self, core: QueuePartitionState) -> None:
         if self._environment.was_paused():

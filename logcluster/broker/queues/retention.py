@@ -1,9 +1,8 @@
 """Delays retention until queues have finished with the records, so that unprocessed records become dead letters first.
 
 The leader of a partition expires such records in every group's queue, and waits until they are copied. Followers wait
-for the leader's log start offset, which they receive with the records. After an hour without completion, the records
-are deleted anyway. That hour starts again while a queue owes dead letters, its state is unavailable, or it waits for
-the object store. A disk that is full ends every wait. For abandoned queues, see `core.queues.idleness`.
+for the leader's log start offset, which they receive with the records. The wait ends early only for
+records that can no longer be read: after an hour of that, they are deleted anyway.
 """
 
 from __future__ import annotations
@@ -130,21 +129,21 @@ class RetentionGuard:
         return all([await self._has_done(queue, leadership, hold) for queue in queues])
 
     async def _has_done(self, queue: QueuePartitionDriver, leadership: Leadership, hold: _Hold) -> bool:
-        core = await queue.require_core(timeout_ms=TIMEOUT_MS)
+        await queue.require_core(timeout_ms=TIMEOUT_MS)
         self._queues.group(queue.name.group)  # stays awake
         failures = read_failure(queue), queue.dead_letter_failure
         is_store_down = any(isinstance(failure, RemoteStorageUnavailable) for failure in failures)
-        owes_letters = core.describe().archiving_count and not any(isinstance(one, STORE_ERRORS) for one in failures)
-        if owes_letters or (is_store_down and hold.end_offset <= leadership.replica.log.log_start_offset):
+        is_unreadable = read_failure(queue) is not None or any(isinstance(one, STORE_ERRORS) for one in failures)
+        if not is_unreadable or (is_store_down and hold.end_offset <= leadership.replica.log.log_start_offset):
             hold.began_ms = self._clock.monotonic_ms()
-        return not hold.is_outdated and expire_below(queue, hold.end_offset, self._clock.now_ms())
+        return not hold.is_outdated and expire_below(queue, hold.end_offset)
 
 
-def expire_below(queue: QueuePartitionDriver, end_offset: int, wall_ms: int) -> bool:
+def expire_below(queue: QueuePartitionDriver, end_offset: int) -> bool:
     """End unfinished records below an offset that nobody has; returns whether none is left."""
     core = queue.core
     assert core is not None
     probe("queue.retention.expires_records")
-    is_done = core.expire_below(end_offset, WAITING_MAX, wall_ms)
+    is_done = core.expire_below(end_offset, WAITING_MAX)
     queue.look_again()
     return is_done

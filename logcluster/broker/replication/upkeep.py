@@ -355,7 +355,7 @@ class ReplicaUpkeep:
     def released_offset(self, partition: Partition, offset: int) -> int:
         """The offset below which retention may delete records now, given the one below which it wants to."""
         offset = self.unheld_offset(partition.log, offset)
-        if self.release is None or not offset or self._must_make_room(partition.log, offset):
+        if self.release is None or not offset:
             return offset
         return self.release(partition, offset)
 

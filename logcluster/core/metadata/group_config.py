@@ -84,9 +84,9 @@ def _dead_letter_topic(text: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupConfigKey(ConfigKey):
-    """One setting of a group, and the field of `QueuePolicy` that it fills."""
+    """One setting of a group, and the field of `QueuePolicy` that it fills, if any."""
 
-    field: str
+    field: str | None
 
 
 GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
@@ -132,11 +132,10 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
         ),
         GroupConfigKey(
             name="queue.idle.expired.max",
-            field="idle_expired_count_max",
+            field=None,
             default="10000",
             parse=integer(0, INT64_MAX),
-            description="Maximum number of expired records per partition that are dead-lettered while the queue "
-            "has no workers. Further expired records are dropped.",
+            description="Deprecated, and has no effect. To discard expired records, set queue.expired.action=drop.",
         ),
         GroupConfigKey(
             name="queue.in.flight.max",
@@ -237,9 +236,10 @@ def queue_policy(config: Mapping[str, str]) -> QueuePolicy:
 @settings_cache(1024)
 def _parsed(config: tuple[tuple[str, str], ...]) -> QueuePolicy:
     values: dict[str, Any] = {
-        GROUP_CONFIG_KEYS[name].field: parse_value(GROUP_CONFIG_KEYS, "group", name, text)
+        field: parse_value(GROUP_CONFIG_KEYS, "group", name, text)
         for name, text in config
         if name in GROUP_CONFIG_KEYS  # not of another version: what is committed must not stop this node
+        and (field := GROUP_CONFIG_KEYS[name].field)
     }
     values["errors"] = dict(values.get("errors", ()))
     return QueuePolicy(**values)

@@ -11,7 +11,6 @@ from logcluster.core.queues.archiving import Archiver
 from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.delivery_states import DeliveryHistory
-from logcluster.core.queues.idleness import Idleness
 from logcluster.core.queues.retry import action_after
 from logcluster.core.queues.routes import Routes
 from logcluster.model.queues import EndReason, QueuePolicy
@@ -28,11 +27,10 @@ class EndedRecords:
     """The records of one queue partition that fail for good, expire, overflow or are deleted.
 
     Attributes:
-        has_abandoned: expired records have been dropped because the queue has no workers.
         maybe_routed: the unfinished records whose letters a former leader or a failed attempt may have stored.
     """
 
-    __slots__ = ("_archiver", "_backlog", "_counts", "_idleness", "_locks", "_policy", "has_abandoned", "maybe_routed")
+    __slots__ = ("_archiver", "_backlog", "_counts", "_locks", "_policy", "maybe_routed")
 
     def __init__(
         self,
@@ -40,16 +38,13 @@ class EndedRecords:
         locks: AcquisitionLocks,
         archiver: Archiver,
         *,
-        idleness: Idleness,
         counts: QueueCounts,
         policy: QueuePolicy,
     ) -> None:
         self._backlog = backlog
         self._locks = locks
         self._archiver = archiver
-        self._idleness = idleness
         self._counts = counts
-        self.has_abandoned = False
         kept = backlog.delivery_states.kept
         if any(offset in kept and kept[offset].end_reason is None for offset in archiver.copied):
             archiver.cancel()  # a former leader did so, and stored only the first parts of that change
@@ -68,6 +63,13 @@ class EndedRecords:
                 archiver.remove(history.offset)
                 self._dispose(history)
         self._backlog.resume_plain()
+
+    @property
+    def drops_batch(self) -> bool:
+        """Whether the current policy would drop every record in the batch of dead letters."""
+        kept = self._backlog.delivery_states.kept
+        reasons = [kept[offset].end_reason for offset in self._archiver.copied]
+        return all(reason is not None and action_after(self._policy, reason) == "drop" for reason in reasons)
 
     def cancel_batch(self) -> None:
         """Give up a batch of dead letters that cannot arrive, and apply the current policy to its records."""
@@ -158,29 +160,9 @@ class EndedRecords:
 
     # Expiry.
 
-    def track_idleness(self, wall_ms: int) -> None:
-        """Note whether the queue has a worker. With 0 for the time, idleness can only end."""
-        if self._locks.sessions or self._locks.leases.held_count:
-            self._idleness.end()
-        elif wall_ms:
-            self._idleness.begin(wall_ms)
-
-    def is_abandoned(self, wall_ms: int) -> bool:
-        """Whether expired records are dropped for lack of workers. A delay queue routes them, and never has workers."""
-        self.track_idleness(wall_ms)
-        policy = self._policy
-        return policy.expired_action != "route" and self._idleness.is_abandoned(wall_ms, policy.idle_expired_count_max)
-
-    def expire(self, offset: int, wall_ms: int) -> None:
+    def expire(self, offset: int) -> None:
         """End an unfinished record that is not in use."""
-        history = self.withdraw(offset)
-        if self._policy.expired_action == "dead-letter" and not history.failure_count:
-            if self.is_abandoned(wall_ms):
-                self.has_abandoned = True
-                self._drop(offset)
-                return
-            self._idleness.on_expired()
-        self.end(history, "expired")
+        self.end(self.withdraw(offset), "expired")
 
     def expire_due(self, wall_ms: int) -> None:
         """End the records whose time to live is over. One that a worker holds ends only if that delivery fails."""
@@ -195,7 +177,7 @@ class EndedRecords:
                 backlog.withdraw(offset)
                 dropped[offset] = None
             else:
-                self.expire(offset, wall_ms)
+                self.expire(offset)
         if dropped:  # together, because the whole read-ahead may expire at once
             backlog.finish(list(dropped))
             self._archiver.remember(dropped)

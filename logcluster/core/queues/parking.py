@@ -167,7 +167,7 @@ class Parking:
         backlog = self._backlog
         for offset, row in sorted(backlog.parked.rows(number).items()):
             if backlog.has_passed(row.expires_at_ms, wall_ms):
-                self._ended.expire(offset, wall_ms)
+                self._ended.expire(offset)
             elif row.expires_at_ms:  # one that is in a gap of the cluster time is examined again later
                 time_ms = row.expires_at_ms if row.expires_at_ms > wall_ms else wall_ms + 5 * SOON_MS
                 backlog.parked.expiring.lower(number, time_ms)

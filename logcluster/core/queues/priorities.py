@@ -264,7 +264,7 @@ class Priorities:
         """How many of these scanned records the queue has not passed."""
         return len(offsets) - sum(map(self._backlog.is_passed, offsets))
 
-    def take(self, count: int, wall_ms: int, expire: Callable[[int, int], None]) -> list[int]:
+    def take(self, count: int, wall_ms: int, expire: Callable[[int], None]) -> list[int]:
         """Take up to `count` records of the highest level, ascending.
 
         A response has one level only, because workers process it in offset order.
@@ -290,7 +290,7 @@ class Priorities:
                 self._open(offset)
                 if self._backlog.has_passed(index.expiry_at(offset), wall_ms):
                     expired_count += 1
-                    expire(offset, wall_ms)
+                    expire(offset)
                 else:
                     taken.append(offset)
         self.has_more_expired = expired_count >= EXPIRED_AT_ONCE_MAX

@@ -27,7 +27,6 @@ from logcluster.core.queues.delivery_states import next_deliveries
 from logcluster.core.queues.description import describe_queue, describe_record
 from logcluster.core.queues.ended_records import Decision, EndedRecords
 from logcluster.core.queues.failures import Failures
-from logcluster.core.queues.idleness import IDLE_MS_MAX, Idleness
 from logcluster.core.queues.lease_settlements import LeaseSettlements
 from logcluster.core.queues.leases import Lease, Leases
 from logcluster.core.queues.memory import Pressure, records_size_bytes, texts_size_bytes
@@ -71,7 +70,6 @@ class QueuePartitionState:
         wall_ms: the wall-clock time, from which the rest of each stored lease is measured.
         counts: the counters to update.
         first_partition_count: see `QueueProgress`. It is used only if no state was written.
-        idle_ms_max: see `Idleness`.
 
     Attributes:
         end_offset: the end of the readable log. The caller keeps it up to date.
@@ -85,7 +83,7 @@ class QueuePartitionState:
         parking: moves records that wait for long to and from `parked`.
     """
 
-    def __init__(  # noqa: PLR0913 - the stored state, the policy and both clocks
+    def __init__(
         self,
         stored: StoredQueue,
         *,
@@ -98,16 +96,12 @@ class QueuePartitionState:
         wall_ms: int = 0,
         counts: QueueCounts | None = None,
         first_partition_count: int = 0,
-        idle_ms_max: int = IDLE_MS_MAX,
     ) -> None:
         self._counts = counts or QueueCounts()
         progress = stored.progress or QueueProgress(
             start_offset=start_offset, first_partition_count=first_partition_count
         )
         self._first_partition_count = progress.first_partition_count
-        self._idleness = Idleness(progress, idle_ms_max)
-        if progress.session_count or progress.lease_key:  # they have yet to find this leader
-            self._idleness.expect_worker(progress.idle_since_ms or wall_ms)
         self.message_ttl_ms = progress.message_ttl_ms
         self.log_start_offset = 0
         self._expiring_offset = 0
@@ -140,7 +134,7 @@ class QueuePartitionState:
         self.written_change = 0
         self.end_offset = end_offset
         parts = self._backlog, self._locks, self._archiver
-        self.ended = EndedRecords(*parts, idleness=self._idleness, counts=self._counts, policy=policy)
+        self.ended = EndedRecords(*parts, counts=self._counts, policy=policy)
         self.waiting = WaitingRecords(*parts, ended=self.ended, transactions=self.transactions, counts=self._counts)
         self.letters = DeadLetters(self._backlog, self._archiver, self._counts)
         self._failures = Failures(
@@ -328,7 +322,6 @@ class QueuePartitionState:
     def open_session(self, session_id: str) -> None:
         """Register a worker's session. Settling does not require one."""
         self._locks.open(session_id)
-        self.ended.track_idleness(0)
 
     def end_session(self, session_id: str, now_ms: int, wall_ms: int) -> None:
         """End a session, and fail the records that it holds.
@@ -340,7 +333,6 @@ class QueuePartitionState:
             self._failures.fail(offset, self._locks.drop(offset), wall_ms, reason="the worker was lost", is_lost=True)
         self._backlog.resume_plain()
         self._locks.end(session_id)
-        self.ended.track_idleness(wall_ms)
 
     def claim(self, session_id: str, first_offset: int, last_offset: int, delivery_count: int, now_ms: int) -> None:
         """Restore the locks that a session received from an earlier leader, unless another session holds
@@ -466,9 +458,7 @@ class QueuePartitionState:
         self, count_max: int, duration_ms: int, attempt: int, now_ms: int, wall_ms: int, *, call_id: bytes = b""
     ) -> list[Lease]:
         """Lease available records, in offset order. A repeated `attempt` other than 0 gets its leases again."""
-        self._idleness.expect_worker(wall_ms + duration_ms)
         may_deliver = self._may_deliver(now_ms, wall_ms)
-        self._idleness.end()
         if attempt and (repeated := self.leases.repeat(attempt, duration_ms, now_ms, wall_ms)):
             return repeated
         if not may_deliver or (count := min(count_max, self._free_count())) <= 0:
@@ -659,7 +649,6 @@ class QueuePartitionState:
             return "the queue has not finished the record yet; try again"
         if self._read_ahead.is_full:
             return "the queue has too many unfinished records; try again when its workers have caught up"
-        self._idleness.end()  # an abandoned queue would drop the record when it expires
         self._archiver.remembered.pop(offset, None)
         backlog.order.add((offset,), (key_hash,))
         backlog.rest(backlog.begin_again(offset, key_hash, priority))
@@ -673,19 +662,6 @@ class QueuePartitionState:
         return is_decided
 
     # Expiry.
-
-    def set_time_certain(self, is_certain: bool) -> None:
-        """The time without workers is neither started nor judged by a clock that may be wrong."""
-        self._idleness.is_time_certain = is_certain
-
-    def set_idle_ms_max(self, idle_ms_max: int) -> None:
-        """Change the time after which a queue without workers is abandoned."""
-        self._idleness.idle_ms_max = idle_ms_max
-
-    @property
-    def has_abandoned(self) -> bool:
-        """Whether expired records have been dropped because the queue has no workers."""
-        return self.ended.has_abandoned
 
     @property
     def has_expiries(self) -> bool:
@@ -710,31 +686,18 @@ class QueuePartitionState:
         """Apply the times of `expire_after_delivery` now."""
         self._backlog.set_gap(self._backlog.gap)
 
-    def expire_below(self, end_offset: int, count_max: int, wall_ms: int) -> bool:
+    def expire_below(self, end_offset: int, count_max: int) -> bool:
         """End the records that retention is about to delete. Call this repeatedly until it returns True.
 
         Args:
             count_max: the maximum number of records that wait to be dead-lettered at a time.
         """
         self._expiring_offset = max(self._expiring_offset, end_offset)
-        delivery_states = self._backlog.delivery_states
-        if self.ended.is_abandoned(wall_ms):
-            # The others need not even be read: `forget_deleted` finishes them.
-            self.ended.has_abandoned |= self._backlog.window.start_offset < end_offset
-            parked = [offset for offset in self.parked.offsets(0, count_max) if offset < end_offset]
-            for offset in () if self._read_ahead.has_many_tracked else parked:
-                self.ended.expire(offset, wall_ms)
-            kept = delivery_states.offsets.first(len(delivery_states.kept), below_offset=end_offset)
-            offsets = [
-                offset for offset in kept if delivery_states.kept[offset].failure_count or self.ended.is_in_use(offset)
-            ]
-            is_done = not (offsets or parked) and min(self._locks.held, default=end_offset) >= end_offset
-        else:
-            offsets = [offset for offset in self.unfinished(0, count_max) if offset < end_offset]
-            is_done = not offsets and self._backlog.window.read_offset >= end_offset
-        for offset in offsets[:count_max]:
+        offsets = [offset for offset in self.unfinished(0, count_max) if offset < end_offset]
+        is_done = not offsets and self._backlog.window.read_offset >= end_offset
+        for offset in offsets:
             if not self.ended.is_in_use(offset):
-                self.ended.expire(offset, wall_ms)
+                self.ended.expire(offset)
         return is_done
 
     # Time.
@@ -842,7 +805,7 @@ class QueuePartitionState:
 
     def _has_changed(self) -> bool:
         is_changed = self._is_changed or self.relayed.is_changed or self._stored_session_count != self._session_count
-        return is_changed or self._archiver.is_changed or self._backlog.is_changed or self._idleness.is_changed
+        return is_changed or self._archiver.is_changed or self._backlog.is_changed
 
     @property
     def _session_count(self) -> int:
@@ -854,7 +817,7 @@ class QueuePartitionState:
         if self._is_writing or not self._has_changed():
             return None
         self._is_writing = True
-        self._is_changed = self._archiver.is_changed = self._idleness.is_changed = False
+        self._is_changed = self._archiver.is_changed = False
         self._change += 1
         self._stored_session_count = self._session_count
         records, removed_offsets, leases = self._backlog.take_changes()
@@ -870,8 +833,6 @@ class QueuePartitionState:
             session_count=self._stored_session_count,
             dead_letters=self._archiver.dead_letters,
             first_partition_count=self._first_partition_count,
-            idle_since_ms=self._idleness.since_ms,
-            idle_expired_count=self._idleness.expired_count,
             reserved_offset=self.relayed.take_reserved_offset(),
             had_consumer=self.relayed.had_consumer,
             leases=leases,

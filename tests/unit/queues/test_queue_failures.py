@@ -400,10 +400,11 @@ def test_a_record_that_ends_keeps_the_name_of_its_error(kind, error, reason, exp
     assert [state.last_reason for state in bench.queue.letters.waiting(1)] == [expected]
 
 
-def test_a_queue_without_workers_bounds_the_records_that_outlive_their_time_to_live():
-    bench = Bench(
-        [None] * 5, expiries=[(offset, 1_000_500) for offset in range(5)], sessions=(), idle_expired_count_max=2
-    )
-    bench.read()
-    bench.wait(500)
-    assert [bench.state(offset) for offset in range(5)] == ["archiving", "archiving", None, None, None]
+def test_a_queue_without_workers_dead_letters_every_record_that_outlives_its_time_to_live():
+    count = 10_100
+    expiries = [(offset, 1_000_500) for offset in range(count)]
+    bench = Bench([None] * count, expiries=expiries, sessions=(), in_flight_count_max=20_000)
+    for _ in range(2):  # more than is read ahead
+        bench.read()
+        bench.wait(500)
+    assert len(bench.queue.letters.waiting(count)) == count

@@ -55,7 +55,7 @@ def test_a_record_that_is_still_being_ended_is_refused():
 
 def test_a_record_that_retention_is_deleting_is_refused():
     bench = rejected([None])
-    assert bench.queue.expire_below(1, 10, bench.wall_ms)
+    assert bench.queue.expire_below(1, 10)
     assert "retention" in bench.queue.requeue(0, None)
 
 

@@ -61,12 +61,12 @@ def test_overflow_ends_the_oldest_records_that_nobody_holds(action, state):
     assert bench.acquire(count=1) == [302]
 
 
-def test_a_queue_that_routes_is_never_abandoned():
+def test_a_queue_without_workers_routes_what_expires():
     expiries = [(offset, 1_000_500) for offset in range(3)]
-    bench = Bench([None] * 4, expiries=expiries, sessions=(), idle_expired_count_max=0, expired_action="route")
+    bench = Bench([None] * 4, expiries=expiries, sessions=(), expired_action="route")
     bench.read()
     bench.wait(500)
-    assert not bench.queue.expire_below(4, 100, bench.wall_ms)
+    assert not bench.queue.expire_below(4, 100)
     assert bench.queue.ended.to_route(10) == dict.fromkeys(range(4), "expired")
 
 

@@ -33,7 +33,6 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "queue.end.action": "Failed records",
         "queue.dead.letter.topic": "Dead-letter topic",
         "queue.expired.action": "Expired records",
-        "queue.idle.expired.max": "Expired records without workers",
     },
     "Delivery": {
         "queue.record.lock.duration.ms": "Lock duration",

@@ -447,7 +447,7 @@ async def test_the_copies_that_are_owed_are_limited(monkeypatch):
 
 @in_virtual_time
 async def test_records_expire_on_time_without_workers_however_long_it_takes():
-    async with QueueBroker(idle_expired_count_max=0, **ROUTE) as bench:
+    async with QueueBroker(**ROUTE) as bench:
         configure(bench, 10 * IDLE_MS)
         router = Router(bench)
         await load(bench)

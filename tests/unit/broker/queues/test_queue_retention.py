@@ -1,4 +1,4 @@
-"""Retention and queues: unfinished records become dead letters before they are deleted, and nobody waits for ever."""
+"""Retention and queues: unfinished records become dead letters before they are deleted."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from logcluster.broker.queues import retention
 from logcluster.broker.queues.group_queues import IDLE_MS
 from logcluster.broker.queues.retention import RetentionGuard
 from logcluster.broker.replication.partition import Partition
-from logcluster.core.queues.idleness import IDLE_MS_MAX
+from logcluster.core.metadata.config_keys import DAY_MS
 from logcluster.model.errors import NotEnoughReplicas
 from logcluster.record.dead_letters import read_history
 from logcluster.runtime.scope import TaskScope
@@ -130,7 +130,7 @@ async def test_letters_that_cannot_be_written_hold_retention_back_until_they_are
 
 
 @in_virtual_time
-async def test_a_worker_that_keeps_a_record_holds_retention_back_for_a_limited_time(monkeypatch) -> None:
+async def test_a_worker_that_keeps_a_record_holds_retention_back_until_it_fails(monkeypatch) -> None:
     monkeypatch.setattr(retention, "HOLD_MS_MAX", 20_000)
     async with QueueBroker() as bench, TaskScope("test") as scope:
         bench.produce(b"a")
@@ -139,7 +139,10 @@ async def test_a_worker_that_keeps_a_record_holds_retention_back_for_a_limited_t
         kept = Retention(bench, scope)
         kept.delete(1)
         await bench.pass_time(25_000)
-        assert kept.log_start == 1
+        assert kept.log_start == 0
+        await bench.settle("w1", 0, kind="release", delay_ms=60_000)
+        await bench.pass_time(5_000)
+        assert kept.log_start == 1 and letters(bench) == [(0, "expired")]
 
 
 @in_virtual_time
@@ -192,47 +195,10 @@ async def expire_some(bench: QueueBroker, kept: Retention, count: int) -> None:
 
 @pytest.mark.parametrize("is_paused", [False, True])
 @in_virtual_time
-async def test_an_idle_queue_copies_a_bounded_number_of_records(
-    is_paused: bool, caplog: pytest.LogCaptureFixture
-) -> None:
-    async with QueueBroker(idle_expired_count_max=5, is_paused=is_paused) as bench, TaskScope("test") as scope:
+async def test_a_queue_copies_what_expires_however_long_its_workers_are_away(is_paused: bool) -> None:
+    async with QueueBroker(is_paused=is_paused) as bench, TaskScope("test") as scope:
         await bench.join()
         bench.queues.end_session("g", "w1")
-        kept = Retention(bench, scope)
-        for _ in range(3):
-            await expire_some(bench, kept, 4)
-        assert letters(bench) == [(offset, "expired") for offset in range(5)]
-        assert "queue_abandoned" in caplog.text
-
-
-@in_virtual_time
-async def test_a_worker_that_returns_ends_the_abandonment() -> None:
-    async with QueueBroker(idle_expired_count_max=2) as bench, TaskScope("test") as scope:
-        kept = Retention(bench, scope)
-        for _ in range(2):
-            await bench.join()
-            bench.queues.end_session("g", "w1")
-            await expire_some(bench, kept, 4)
-        assert [offset for offset, _ in letters(bench)] == [0, 1, 4, 5]
-
-
-@pytest.mark.parametrize("is_paused", [False, True])
-@in_virtual_time
-async def test_a_queue_with_workers_copies_everything_that_expires(is_paused) -> None:
-    async with QueueBroker(idle_expired_count_max=0, is_paused=is_paused) as bench, TaskScope("test") as scope:
-        await bench.join()
+        await bench.pass_time(8 * DAY_MS)
         await expire_some(bench, Retention(bench, scope), 4)
-        assert len(letters(bench)) == 4
-
-
-@in_virtual_time
-async def test_a_queue_that_has_been_idle_for_long_copies_only_records_that_failed() -> None:
-    async with QueueBroker() as bench, TaskScope("test") as scope:
-        bench.produce(b"fails", b"untouched")
-        await bench.join()
-        await bench.take(count_max=1)
-        await bench.settle("w1", 0, kind="release", delay_ms=2 * IDLE_MS_MAX)
-        bench.queues.end_session("g", "w1")
-        await bench.pass_time(IDLE_MS_MAX)
-        await expire_some(bench, Retention(bench, scope), 4)
-        assert letters(bench) == [(0, "expired")]
+        assert letters(bench) == [(offset, "expired") for offset in range(4)]

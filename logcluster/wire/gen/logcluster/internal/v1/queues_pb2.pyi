@@ -328,11 +328,9 @@ class QueueProgressValue(_message.Message):
     first_partition_count: _builtins.int
     """The topic's partition count when the queue was created, or 0 if release 0.2.0 created it."""
     idle_since_ms: _builtins.int
-    """The Unix time since which the queue has had no workers. 0 if it has workers or the time is
-    unknown.
-    """
+    """Written by releases before 0.15.0, and ignored."""
     idle_expired_count: _builtins.int
-    """The number of expired records that have been dead-lettered since then."""
+    """Written by releases before 0.15.0, and ignored."""
     reserved_offset: _builtins.int
     """Records below this offset may have been in flight, so the relay marks them as redelivered."""
     had_consumer: _builtins.bool
