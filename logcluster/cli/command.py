@@ -34,7 +34,7 @@ from logcluster.cli.failures import (
 from logcluster.cli.help_layout import GLOBAL_PANEL, Command, Group
 from logcluster.cli.profile_scope import is_local, needs_named_profile
 from logcluster.cli.terminal import echo, echo_error, echo_json
-from logcluster.cli.values import duration_ms
+from logcluster.cli.values import wait_ms
 from logcluster.client.profiles.resolver import PROFILE_VARIABLE, name_profile, resolve
 from logcluster.client.profiles.settings import (
     BOOTSTRAP_DEFAULT as BOOTSTRAP_DEFAULT,
@@ -280,7 +280,7 @@ def with_options(
     if output is not None:
         settings = replace(settings, output=output)
     if timeout is not None:
-        settings = replace(settings, timeout_ms=duration_ms(timeout), has_timeout=True)
+        settings = replace(settings, timeout_ms=wait_ms(timeout), has_timeout=True)
     return settings
 
 

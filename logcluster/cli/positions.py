@@ -26,6 +26,7 @@ OFFSET_MAX: Final = 2**63 - 1
 TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999."""
 _LAST: Final = re.compile(r"(?:end)?-([0-9]+)")
+_AGO: Final = re.compile(r"-(?:[0-9.]+[A-Za-z]+)+")
 _SINCE_1970: Final = re.compile(r"@([0-9]+)(\.[0-9]+)?")
 _UNITS: Final = ((10**17, 10**6), (10**14, 10**3), (10**11, 1))
 """For nanoseconds, microseconds and milliseconds: the smallest number read in that unit, and the units per millisecond.
@@ -99,7 +100,7 @@ def position(text: str, *, now_ms: int) -> Position:
         return Position(PositionKind.OFFSET, _offset(text, word), typed=text)
     if match := _LAST.fullmatch(word):
         return Position(PositionKind.LAST, _offset(text, match[1]), typed=text)
-    return Position(PositionKind.TIMESTAMP, time_ms(word, now_ms=now_ms), typed=text)
+    return Position(PositionKind.TIMESTAMP, time_ms(text.strip(), now_ms=now_ms), typed=text)
 
 
 def _offset(text: str, digits: str) -> int:
@@ -119,18 +120,19 @@ def time_ms(text: str, *, now_ms: int) -> int:
     Raises:
         typer.BadParameter: it is none of these.
     """
-    if text == "now":
+    word = text.lower()
+    if word == "now":
         return now_ms
-    if text in {"today", "yesterday"}:
-        return _midnight_ms(now_ms, days_ago=int(text == "yesterday"))
+    if word in {"today", "yesterday"}:
+        return _midnight_ms(now_ms, days_ago=int(word == "yesterday"))
     if match := _SINCE_1970.fullmatch(text):
         return _number_ms(text, match[1], match[2])
+    if _AGO.fullmatch(text):
+        return max(0, now_ms - duration_ms(text[1:]))
     try:
-        if text.startswith("-") and text[-1:].isalpha():
-            return max(0, now_ms - duration_ms(text[1:]))
         # A time without zone is read as local time by astimezone().
         return max(0, int(datetime.fromisoformat(text.upper()).astimezone().timestamp() * 1000))
-    except (ValueError, OverflowError, typer.BadParameter) as error:
+    except (ValueError, OverflowError) as error:
         raise typer.BadParameter(
             f"{text!r} is not a valid position; use beginning, end, an offset, -5 (the last five offsets), or a time "
             "such as -15m, -1h30m, today, yesterday, now, 2026-11-22T08:00 or @1700000000"

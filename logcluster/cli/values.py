@@ -13,21 +13,22 @@ import typer
 
 from logcluster.model.units import parse_duration_ms, parse_size_bytes
 
-_SECONDS: Final = re.compile(r"\d+(?:\.\d+)?")
 
-
-def duration_ms(text: str) -> int:
-    """Read `500ms`, `10s`, `1h30m`, `7d`, `1w`; a bare number is seconds.
+def duration_ms(text: str, *, default_unit: str = "") -> int:
+    """Read `500ms`, `10s`, `1h30m`, `7d` or `1w`.
 
     Raises:
         typer.BadParameter: it is none of these.
     """
-    word = text.strip().lower()
-    if _SECONDS.fullmatch(word):
-        return round(float(word) * 1000)
-    if (span_ms := parse_duration_ms(word)) is None:
-        raise typer.BadParameter(f"{text!r} is not a duration; use a value such as 500ms, 10s, 2m, 1h30m or 7d")
-    return span_ms
+    try:
+        return parse_duration_ms(text, default_unit=default_unit)
+    except ValueError as error:
+        raise typer.BadParameter(str(error)) from None
+
+
+def wait_ms(text: str) -> int:
+    """Read a timeout or an interval. As in other commands, such as `timeout` and `watch`, a bare number is seconds."""
+    return duration_ms(text, default_unit="s")
 
 
 def size_bytes(text: str) -> int:
@@ -36,9 +37,10 @@ def size_bytes(text: str) -> int:
     Raises:
         typer.BadParameter: it is none of these.
     """
-    if (size := parse_size_bytes(text)) is None:
-        raise typer.BadParameter(f"{text!r} is not a size; use a value such as 100, 64KiB or 10MB")
-    return size
+    try:
+        return parse_size_bytes(text)
+    except ValueError as error:
+        raise typer.BadParameter(str(error)) from None
 
 
 def settings_map(pairs: list[str] | None) -> dict[str, str]:

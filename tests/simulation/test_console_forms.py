@@ -208,7 +208,7 @@ async def test_a_queue_policy_stores_only_the_edited_fields(cluster, visitor, ad
     await admin.alter_group_config(ODD, {"queue.delivery.count.limit": 3, "queue.retry.backoff.ms": 5_000})
     page = await visitor.get(f"/queues/{quote(ODD, safe='')}/policy")
     await admin.alter_group_config(ODD, {"queue.delivery.count.limit": 4})
-    fields = {"queue.delivery.count.limit": "3", "queue.retry.backoff.ms": "", "queue.retry.delays.ms": "1s, 250,2m"}
+    fields = {"queue.delivery.count.limit": "3", "queue.retry.backoff.ms": "", "queue.retry.delays.ms": "1s, 250ms,2m"}
     page = await visitor.confirm(page, 400, **fields | {"queue.retry.jitter": "7"})
     assert re.search(r'name="queue.retry.jitter"[^>]* aria-invalid="true" value="7"', page.text)
     await visitor.confirm(page, **fields)

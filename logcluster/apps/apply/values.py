@@ -15,8 +15,6 @@ from logcluster.model.units import parse_duration_ms, parse_size_bytes
 
 _NUMBER: Final = re.compile(r"[+-]?(?:[0-9]+(?:_[0-9]+)*(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
 _LEADING_ZERO: Final = re.compile(r"[+-]?0[0-9_]+")
-_KUBERNETES_SIZE: Final = re.compile(r"[0-9.]+[KMGT]i")
-_CAPITAL_M: Final = re.compile(r"[0-9]M(?![Ss])")
 _NUMBER_LENGTH_MAX: Final = 64
 _BOOLEANS: Final = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
@@ -86,22 +84,16 @@ def number_of(node: Node, what: str) -> Decimal:
     if _LEADING_ZERO.fullmatch(text):
         message = f"{what} is {shown(text)}, which some programs read as an octal number"
         raise InvalidValueError(node.line, message, "remove the leading zero")
-    is_short = len(text) <= _NUMBER_LENGTH_MAX
-    if is_short and _NUMBER.fullmatch(text):
+    if len(text) <= _NUMBER_LENGTH_MAX and _NUMBER.fullmatch(text):
         return Decimal(text)
-    value, wanted = None, "a number"
-    if what.endswith(".ms"):
-        if is_short and _CAPITAL_M.search(text):
-            message = f"{what} is {shown(text)}, where M could mean minutes, months or millions"
-            raise InvalidValueError(node.line, message, "use m for minutes, d for days, or plain milliseconds")
-        value = parse_duration_ms(text) if is_short else None
-        wanted = "a number of milliseconds or a duration such as 30s, 12h or 7d"
-    elif what.endswith(("bytes", "byte_rate")):
-        value = parse_size_bytes(text + "B" if _KUBERNETES_SIZE.fullmatch(text) else text) if is_short else None
-        wanted = "a number of bytes or a size such as 64KiB or 10MB"
-    if value is None:
-        raise InvalidValueError(node.line, f"{what} must be {wanted}, not {shown(text)}")
-    return Decimal(value)
+    try:
+        if what.endswith(".ms"):
+            return Decimal(parse_duration_ms(text))
+        if what.endswith(("bytes", "byte_rate")):
+            return Decimal(parse_size_bytes(text))
+    except ValueError as error:
+        raise InvalidValueError(node.line, f"{what}: {error}") from None
+    raise InvalidValueError(node.line, f"{what} must be a number, not {shown(text)}")
 
 
 def integer_of(node: Node, what: str) -> int:

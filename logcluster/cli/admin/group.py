@@ -49,7 +49,7 @@ from logcluster.cli.connection import client_within, open_client
 from logcluster.cli.output import ask, confirm, done, note, print_json, print_rows, print_table
 from logcluster.cli.positions import say_local_day
 from logcluster.cli.terminal import echo
-from logcluster.cli.values import duration_ms
+from logcluster.cli.values import wait_ms
 from logcluster.client.admin.lag import total_lag
 from logcluster.model.errors import RequestTimedOut
 from logcluster.runtime.clock import SystemClock
@@ -81,7 +81,7 @@ def interval(text: str, *, is_watch: bool) -> int:
     Raises:
         typer.BadParameter: it is no duration, or too short to watch by.
     """
-    found_ms = duration_ms(text)
+    found_ms = wait_ms(text)
     if is_watch and found_ms < INTERVAL_MS_MIN:
         raise typer.BadParameter(f"--interval must be at least {INTERVAL_MS_MIN} ms")
     return found_ms

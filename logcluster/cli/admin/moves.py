@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Final
@@ -73,9 +74,9 @@ def throttle_rate(text: str | None) -> int | None:
     if text is None:
         return None
     try:
-        rate = size_bytes(text.strip().lower().removesuffix("/s"))
-    except typer.BadParameter:
-        raise typer.BadParameter(f"{text!r} is not a rate; use a value such as 50MiB/s, or 0 for no limit") from None
+        rate = size_bytes(re.sub("/[sS]$", "", text.strip()))
+    except typer.BadParameter as error:
+        raise typer.BadParameter(f"{text!r} is not a rate such as 50MiB/s, or 0 for no limit: {error}") from None
     if rate < THROTTLE_MIN and any(digit in text for digit in "123456789"):
         raise typer.BadParameter(f"a throttle of {text!r} is below the minimum of 1KiB/s; use a value such as 50MiB/s")
     return rate

@@ -18,7 +18,7 @@ from logcluster.cli.command import CommandFailed, ExitCode, OutputFormat, Settin
 from logcluster.cli.connection import client_within, open_client
 from logcluster.cli.output import done, note, print_facts, print_json, print_table, require_yes
 from logcluster.cli.terminal import echo
-from logcluster.cli.values import duration_ms
+from logcluster.cli.values import duration_ms, wait_ms
 from logcluster.model.errors import LogClusterError, StandbyRefused
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ async def follow(  # noqa: PLR0913 - one argument for each option
     from logcluster.cli.standby.watch import FollowerWatch
 
     settings = _with_json(settings, as_json)
-    if (interval_ms := duration_ms(interval)) < INTERVAL_MS_MIN:
+    if (interval_ms := wait_ms(interval)) < INTERVAL_MS_MIN:
         raise typer.BadParameter(f"--interval must be at least {INTERVAL_MS_MIN}ms")
     if recopy and not once:
         raise typer.BadParameter("--recopy deletes topics, so it requires --once; afterwards, follow without both")

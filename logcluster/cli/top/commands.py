@@ -16,7 +16,7 @@ from logcluster.cli.command import Settings, command
 from logcluster.cli.connection import open_client
 from logcluster.cli.output import print_json
 from logcluster.cli.terminal import echo
-from logcluster.cli.values import duration_ms
+from logcluster.cli.values import wait_ms
 
 if TYPE_CHECKING:
     from logcluster.overview.sampling import Sampler
@@ -60,7 +60,7 @@ async def top_command(
     The exit code does not reflect health; use `logcluster cluster health` for that. It is 5 if no broker responds at
     the start or with --once. If a later snapshot fails, the error is shown and the command continues.
     """
-    interval_ms = duration_ms(interval_text)
+    interval_ms = wait_ms(interval_text)
     if interval_ms < INTERVAL_MS_MIN:
         raise typer.BadParameter(f"--interval must be at least {INTERVAL_MS_MIN} ms")
     from logcluster.cli.top.login import pages_for

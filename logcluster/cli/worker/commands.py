@@ -14,7 +14,7 @@ import typer
 
 from logcluster.cli.command import Settings, command
 from logcluster.cli.failures import CommandFailed, ExitCode
-from logcluster.cli.values import duration_ms
+from logcluster.cli.values import wait_ms
 from logcluster.model.errors import InvalidConfig
 
 if TYPE_CHECKING:
@@ -154,7 +154,7 @@ def worker_command(  # noqa: PLR0913 - the options of the command
         ordered="key" if ordered else None,
         on_error=(on_error or Action.DEAD_LETTER).value,
         attempts_max=max_attempts or (1 if on_error is Action.RETRY else 5),
-        time_limit_ms=None if time_limit is None else duration_ms(time_limit),
+        time_limit_ms=None if time_limit is None else wait_ms(time_limit),
         jobs_max=max_jobs,
         on_startup=on_startup or (),
         on_shutdown=on_shutdown or (),
@@ -165,7 +165,7 @@ def worker_command(  # noqa: PLR0913 - the options of the command
     supervisor = Supervisor(
         Orders(options, connection),
         process_count=processes,
-        shutdown_timeout_ms=duration_ms(shutdown_timeout),
+        shutdown_timeout_ms=wait_ms(shutdown_timeout),
         log_level=log_level.value,
         environment=environment,
     )

@@ -7,21 +7,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from difflib import get_close_matches
 from functools import lru_cache
 from typing import Any, Final, Generic, TypeVar, cast
 
 from logcluster.model.errors import InvalidConfig, InvalidRequest
+from logcluster.model.units import parse_duration_ms, parse_size_bytes
 
 HOUR_MS: Final = 60 * 60 * 1000
 DAY_MS: Final = 24 * HOUR_MS
 INT64_MAX: Final = 2**63 - 1
 _CACHED_TEXT_MAX: Final = 16 * 1024 * 1024
 _DECIMAL: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
-_WITH_UNIT: Final = re.compile(r"([0-9]{1,18}) ?([A-Za-z]+)")
-_MILLISECONDS: Final = {"ms": 1, "s": 1000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS, "w": 7 * DAY_MS}
-_BYTES: Final = {"kb": 10**3, "mb": 10**6, "gb": 10**9, "kib": 2**10, "mib": 2**20, "gib": 2**30}
 
 ConfigValue = int | float | bool | str | tuple[object, ...]
 
@@ -149,11 +148,11 @@ def parse_value(keys: Mapping[str, ConfigKey], owner: str, name: str, text: str)
 
 def unit_hint(name: str, text: str) -> str:
     """Return advice for a duration or size that is not a plain number, with the converted value if there is one."""
-    for suffix, unit, factors in ((".ms", "milliseconds", _MILLISECONDS), (".bytes", "bytes", _BYTES)):
+    for suffix, unit, parse in ((".ms", "milliseconds", parse_duration_ms), (".bytes", "bytes", parse_size_bytes)):
         if name.endswith(suffix) and not text.removeprefix("-").isdigit():
-            found = _WITH_UNIT.fullmatch(text)
-            factor = factors.get(found[2].lower()) if found else None
-            example = f": {text} is {int(found[1]) * factor}" if found and factor else ""
+            example = ""
+            with suppress(ValueError):
+                example = f": {text} is {parse(text)}"
             return f"use a number of {unit} without a unit{example}"
     return ""
 

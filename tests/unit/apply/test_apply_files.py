@@ -152,7 +152,7 @@ def test_a_star_is_the_default_quota() -> None:
         ("topics:\n  a: {replicas: 3}", 2, "replication_factor?"),
         ("topics:\n  a: {retention.ms: 3}", 2, "`config` key"),
         ("topics:\n  a:\n    config: {retention.mss: 3}", 3, "did you mean retention.ms?"),
-        ("topics:\n  a:\n    config: {retention.ms: 7 days}", 3, "such as 30s"),
+        ("topics:\n  a:\n    config: {retention.ms: 7 months}", 3, "is not a duration"),
         ("topics:\n  a:\n    config: {retention.ms: -2}", 3, "at least -1"),
         ("topics:\n  a:\n    config:\n      retention.ms: 1\n      retention: {ms: 2}", 5, "already defined on line 4"),
         ("queues:\n  g: {queue.end.action: nothing}", 2, "must be one of"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import typer
 
+from logcluster.cli.positions import position
 from logcluster.cli.values import (
     duration_ms,
     header_pairs,
@@ -12,6 +13,7 @@ from logcluster.cli.values import (
     settings_map,
     size_bytes,
     unescape,
+    wait_ms,
 )
 
 
@@ -23,20 +25,47 @@ from logcluster.cli.values import (
         ("2m", 120_000),
         ("1.5h", 5_400_000),
         ("7d", 604_800_000),
-        ("3", 3_000),
+        ("0", 0),
+        ("1 Day 12 hours", 129_600_000),
+        ("1H", 3_600_000),
         ("1w", 604_800_000),
         ("1h30m", 5_400_000),
         ("1m1s1ms", 61_001),
     ],
 )
-def test_duration_with_and_without_unit(text: str, expected: int) -> None:
+def test_durations_have_units(text: str, expected: int) -> None:
     assert duration_ms(text) == expected
 
 
-@pytest.mark.parametrize("text", ["", "ten", "-5s", "5 weeks", "s", "1e3", "1h30", "1h-30m"])
+@pytest.mark.parametrize("text", ["", "ten", "-5s", "5 months", "1,500s", "s", "1e3", "1h30", "1h-30m"])
 def test_duration_that_cannot_be_read_is_a_usage_error(text: str) -> None:
     with pytest.raises(typer.BadParameter, match="not a duration"):
         duration_ms(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [("7", "has no unit"), ("6M", "months"), ("1m2w", "descending"), ("1s1s", "descending"), ("0.1ms", "less than")],
+)
+def test_an_ambiguous_duration_is_refused(text: str, reason: str) -> None:
+    with pytest.raises(typer.BadParameter, match=reason):
+        duration_ms(text)
+
+
+def test_a_timeout_without_a_unit_is_seconds() -> None:
+    assert [wait_ms(text) for text in ("3", "0.5", "2m")] == [3_000, 500, 120_000]
+
+
+def test_a_position_does_not_take_months_for_minutes() -> None:
+    assert position("-6m", now_ms=400_000).value == 40_000
+    with pytest.raises(typer.BadParameter, match="months"):
+        position("-6M", now_ms=400_000)
+
+
+@pytest.mark.parametrize(("text", "reason"), [("10Mb", "bits"), ("1.5", "whole number"), ("0.0001kB", "whole number")])
+def test_an_ambiguous_size_is_refused(text: str, reason: str) -> None:
+    with pytest.raises(typer.BadParameter, match=reason):
+        size_bytes(text)
 
 
 def test_sizes_know_binary_and_decimal_units() -> None:

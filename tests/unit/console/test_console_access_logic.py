@@ -91,5 +91,5 @@ def test_a_quota_for_nobody_is_refused(user: str) -> None:
 @pytest.mark.parametrize("name", ["producer_byte_rate", "request_percentage"])
 @pytest.mark.parametrize("text", ["", "0", "-1", "nan", "inf", "fast", pytest.param("9" * 400, id="overflow")])
 def test_a_limit_is_a_positive_number(name: str, text: str) -> None:
-    with pytest.raises(InvalidInput, match="greater than 0"):
+    with pytest.raises(InvalidInput, match=r"greater than 0|is not a size"):
         quota_value(name, text)

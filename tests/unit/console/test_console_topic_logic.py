@@ -11,9 +11,10 @@ from logcluster.apps.console.pages.schedules import SCAN_PARTITIONS_MAX, topics_
 from logcluster.apps.console.pages.topics.creation import new_settings
 from logcluster.apps.console.pages.topics.partitions import contents_of, topic_state
 from logcluster.apps.console.pages.topics.setting_effects import effects_of, review_token
-from logcluster.apps.console.pages.topics.setting_values import choices_of, editable_value, human_value, parse_setting
+from logcluster.apps.console.pages.topics.setting_values import choices_of, editable_value, parse_setting
 from logcluster.client.admin.descriptions import ReplicaFacts
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
+from logcluster.core.metadata.group_config import GROUP_CONFIG_KEYS
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.moves import PartitionMove
@@ -65,6 +66,9 @@ def test_values_may_have_units(key: str, typed: str, stored: str) -> None:
     [
         ("retention.ms", ""),
         ("retention.ms", "1.5"),
+        ("retention.ms", "7"),
+        ("retention.ms", "6M"),
+        ("retention.bytes", "10Gb"),
         ("retention.ms", "1 month"),
         ("retention.ms", "1 2d"),
         ("retention.ms", "-2"),
@@ -80,9 +84,22 @@ def test_an_unclear_value_is_refused(key: str, typed: str) -> None:
         parse_setting(key, typed)
 
 
+def test_a_field_without_the_name_of_its_setting_needs_a_unit() -> None:
+    for typed in ("7", "86400"):
+        with pytest.raises(InvalidInput, match="has no unit"):
+            new_settings(Fields([("retention", typed)]))
+    assert new_settings(Fields([("retention", "-1")])) == {"retention.ms": "-1"}
+    assert new_settings(Fields([("settings", "retention.ms=604800000")])) == {"retention.ms": "604800000"}
+
+
+def test_a_list_of_delays_can_be_saved_as_it_is_shown() -> None:
+    key, stored = "queue.retry.delays.ms", "500,60000"
+    assert parse_setting(key, editable_value(key, stored), GROUP_CONFIG_KEYS) == stored
+
+
 def test_what_is_shown_can_be_typed() -> None:
     for key, value in {**DEFAULTS, "retention.ms": str(DAY + 61_001)}.items():
-        assert parse_setting(key, human_value(key, value) or value) == value
+        assert parse_setting(key, editable_value(key, value)) == value
         assert [parse_setting(key, choice) for choice in choices_of(key)] == list(choices_of(key))
     assert choices_of("flush.mode") == ("sync", "async")
     assert choices_of("restore.id") == choices_of("retention.ms") == ()

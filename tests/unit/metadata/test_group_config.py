@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.core.metadata.config_keys import check_overrides
+from logcluster.core.metadata.config_keys import check_overrides, unit_hint
 from logcluster.core.metadata.group_config import (
     GROUP_CONFIG_KEYS,
     dead_letter_topic,
@@ -108,6 +108,7 @@ def test_a_duration_with_a_unit_is_converted_in_the_hint():
     with pytest.raises(InvalidConfig) as caught:
         check_overrides(GROUP_CONFIG_KEYS, "group", {"queue.retry.backoff.ms": "7d"})
     assert caught.value.hint == "use a number of milliseconds without a unit: 7d is 604800000"
+    assert unit_hint("retention.ms", "6M") == "use a number of milliseconds without a unit"
 
 
 def test_a_committed_setting_of_another_version_changes_nothing():

@@ -104,8 +104,11 @@ def named_quota(fields: Fields) -> tuple[QuotaKey, str]:
 def quota_value(name: str, text: str) -> float:
     """The limit in a form, which for bytes may have a unit."""
     value: float | None = None
-    if len(text) <= _VALUE_LENGTH_MAX and name in QUOTAS_IN_BYTES:
-        value = parse_size_bytes(text.removesuffix("/s"))
+    if name in QUOTAS_IN_BYTES:
+        try:
+            value = parse_size_bytes(text.removesuffix("/s"))
+        except ValueError as error:
+            raise InvalidInput(str(error), field="value") from None
     elif len(text) <= _VALUE_LENGTH_MAX:
         try:
             value = float(text.removesuffix("%" if name == rights.REQUEST_PERCENTAGE else "/s"))

@@ -116,9 +116,12 @@ def _key(form: Fields) -> bytes | None:
 def _delay_ms(form: Fields) -> int | None:
     if not (text := form.text("delay")):
         return None
-    delay_ms = parse_duration_ms(text) if len(text) < 40 else None
-    if delay_ms is None or delay_ms > SCHEDULE_AHEAD_MS_MAX:
-        raise InvalidInput("the delay must be a duration of at most a year, such as 30s, 15m or 2d", field="delay")
+    try:
+        delay_ms = parse_duration_ms(text)
+    except ValueError as error:
+        raise InvalidInput(str(error), field="delay") from None
+    if delay_ms > SCHEDULE_AHEAD_MS_MAX:
+        raise InvalidInput("the delay must be at most a year", field="delay")
     return delay_ms or None
 
 

@@ -76,7 +76,7 @@ def new_settings(fields: Fields) -> dict[str, str]:
         if key in settings:
             raise InvalidInput(f"{key} is given twice", field=field)
         try:
-            settings[key] = parse_setting(key, value)
+            settings[key] = parse_setting(key, value, is_named=field == "settings")
         except errors.InvalidConfig as error:
             raise InvalidInput(abbreviated(error.message), hint=error.hint, field=field) from error
     return settings

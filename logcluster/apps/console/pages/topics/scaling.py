@@ -110,9 +110,10 @@ async def _plan(ctx: Context, topic: TopicFacts, fields: Fields) -> _Plan:
     factor = fields.required_integer("factor", low=1, high=REPLICATION_FACTOR_MAX)
     throttle = None
     if text := fields.text("throttle"):
-        throttle = parse_size_bytes(text.removesuffix("/s")) if len(text) <= _SIZE_LENGTH_MAX else None
-        if throttle is None:
-            raise InvalidInput("the copy rate is not a size", hint="use a value such as 50MB", field="throttle")
+        try:
+            throttle = parse_size_bytes(text.removesuffix("/s"))
+        except ValueError as error:
+            raise InvalidInput(str(error), field="throttle") from None
     # `Admin.set_replication_factor` would list all topics to weigh the brokers' load. The monitor has them already.
     topics = (await ctx.monitor.latest()).snapshot.topics.values()
     targets = choose_replicas(topic, factor, brokers=await ctx.client.admin.list_brokers(), topics=topics)

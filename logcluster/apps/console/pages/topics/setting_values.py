@@ -14,9 +14,8 @@ from logcluster.model.units import parse_duration_ms, parse_size_bytes
 
 NO_LIMIT: Final = "no limit"
 _TIME_UNITS: Final = (("day", DAY_MS), ("hour", HOUR_MS), ("minute", 60_000), ("second", 1_000), ("millisecond", 1))
-_UNIT_WORDS: Final = re.compile(r"(milli(?=second)|[wdhms])(?:second|eek|ay|our|inute|econd)s?")
-_NUMBER_LENGTH_MAX: Final = 100
-"""Longer text is no duration or size, and could overflow a float."""
+_PLAIN_NUMBER: Final = re.compile(r"-[0-9]+|[1-9][0-9]{3,}")
+"""A field shows `7 days`, so a small number in its place is unlikely to mean milliseconds."""
 _CHOICES: Final[Mapping[str, tuple[str, ...]]] = {"cleanup.policy": ("delete", "compact", "compact,delete")}
 
 
@@ -49,8 +48,13 @@ def _inherited_text(key: str) -> str | None:
 
 def editable_value(key: str, value: str) -> str:
     """The text for a setting's field: in words, unless rounding would change the value when it is saved."""
-    words = human_value(key, value)
-    return words if words is not None and str(_with_unit(key, words)) == value else value
+    if key.endswith(".ms") and "," in value:
+        return ", ".join(editable_value(key, part) for part in value.split(","))
+    if (words := human_value(key, value)) is not None:
+        words = words.replace(",", "")
+        if str(_number(key, words)) == value:
+            return words
+    return value
 
 
 def choices_of(key: str, keys: Mapping[str, ConfigKey] = CONFIG_KEYS) -> tuple[str, ...]:
@@ -66,15 +70,18 @@ def choices_of(key: str, keys: Mapping[str, ConfigKey] = CONFIG_KEYS) -> tuple[s
 def input_hint(key: str) -> str:
     """What the field of a setting accepts."""
     if key.endswith(".ms"):
-        return "Milliseconds, or a duration such as 30m, 12h or 7d."
+        return "A duration such as 500ms, 30m, 12h or 7d, or at least 1000 milliseconds as a number."
     if key.endswith(".bytes"):
         return "Bytes, or a size such as 512MiB or 10GB."
     allowed = CONFIG_KEYS[key].parse.allowed.replace("`", "") if key in CONFIG_KEYS and not choices_of(key) else ""
     return f"Allowed: {allowed}." if allowed else ""
 
 
-def parse_setting(key: str, text: str, keys: Mapping[str, ConfigKey] = CONFIG_KEYS) -> str:
+def parse_setting(key: str, text: str, keys: Mapping[str, ConfigKey] = CONFIG_KEYS, *, is_named: bool = True) -> str:
     """The value to store for what a person typed, which may have a unit.
+
+    Args:
+        is_named: Whether the form shows the name of the setting, which states the unit of a bare number.
 
     Raises:
         InvalidConfig: The setting is unknown, or the value is not allowed.
@@ -82,25 +89,20 @@ def parse_setting(key: str, text: str, keys: Mapping[str, ConfigKey] = CONFIG_KE
     text = text.strip()
     if key.endswith((".ms", ".bytes")) and key in keys:
         parts = [part.strip() for part in text.split(",")] if keys[key].parse.type_name == "list" else [text]
-        text = ",".join(part if re.fullmatch(r"-?\d+", part) else str(_with_unit(key, part)) for part in parts)
+        try:
+            text = ",".join(str(_number(key, part, is_named=is_named)) for part in parts)
+        except ValueError as error:
+            raise InvalidConfig(str(error), hint="", key=key) from None
     parse_value(keys, "topic" if keys is CONFIG_KEYS else "group", key, text)
     return keys[key].canonical(text)
 
 
-def _with_unit(key: str, text: str) -> int:
+def _number(key: str, text: str, *, is_named: bool = True) -> int | str:
     word = text.lower()
     if word == NO_LIMIT:
         return -1 if key.startswith(("retention.", "local.retention.", "queue.")) else INT64_MAX
     if word == _inherited_text(key):
         return -2
-    number = None
-    if len(word) <= _NUMBER_LENGTH_MAX and key.endswith(".ms"):
-        word = re.sub(r"(?<=\d),(?=\d{3}\b)", "", word)
-        short = _UNIT_WORDS.sub(lambda found: "ms" if found[1] == "milli" else found[1], word)
-        number = parse_duration_ms(re.sub(r"(?<=\d) +(?=[a-z])|(?<=[a-z]) +(?=\d)", "", short))
-    elif len(word) <= _NUMBER_LENGTH_MAX and word[-1:].isalpha():
-        number = parse_size_bytes(word)
-    if number is None:
-        what = "duration" if key.endswith(".ms") else "size"
-        raise InvalidConfig(f"{text[:_NUMBER_LENGTH_MAX]!r} is not a {what}", hint=input_hint(key), key=key)
-    return number
+    if _PLAIN_NUMBER.fullmatch(text) and (is_named or text.startswith("-")):
+        return text
+    return parse_duration_ms(text) if key.endswith(".ms") else parse_size_bytes(text)
