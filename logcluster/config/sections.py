@@ -22,6 +22,7 @@ from logcluster.model.limits import (
     LOG_TAIL_CACHE_SIZE_BYTES_MAX,
     MIB,
     OFFSET_METADATA_BYTES_MAX,
+    OFFSETS_RETENTION_MS_DEFAULT,
     PARTITIONS_PER_TOPIC_MAX,
     REBALANCE_TIMEOUT_MS_MAX,
     REPLICATION_FACTOR_MAX,
@@ -398,8 +399,9 @@ class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         OFFSET_METADATA_BYTES_MAX
     )
     """Maximum size of the metadata that is committed with an offset."""
-    offsets_retention_ms: ClusterWide[Annotated[int, Meta(ge=1)]] = 7 * 24 * 60 * 60 * 1000
-    """Committed offsets of topics that no member subscribes to are deleted after this long."""
+    offsets_retention_ms: ClusterWide[Annotated[int, Meta(ge=1)]] = OFFSETS_RETENTION_MS_DEFAULT
+    """Committed offsets of topics that no member subscribes to are deleted after this long. A group that returns later
+    can skip or repeat records. The default keeps offsets as long as their topic exists."""
     offsets_retention_check_interval_ms: ClusterWide[Milliseconds] = 600_000
     """How often the broker checks for expired offsets and the queues of deleted topics."""
     cache_keys_max: ClusterWide[Annotated[int, Meta(ge=0)]] = COORDINATOR_CACHE_KEYS_MAX

@@ -219,3 +219,8 @@ CUT_OWNER_SIZE_BYTES: Final = 8
 
 PATH_TEST_PADDING: Final = bytes(10_000)
 """Makes a message larger than a jumbo frame, so that it fails on a path that drops large packets."""
+
+OFFSETS_RETENTION_MS_DEFAULT: Final = 36_500 * 24 * 60 * 60 * 1000
+"""In effect forever, but a number that Kafka's tools can show in minutes."""
+UNUSED_STATE_RETENTION_MS: Final = 7 * 24 * 60 * 60 * 1000
+"""How long an idle group or queue keeps the state that holds no position."""

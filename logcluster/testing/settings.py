@@ -24,7 +24,6 @@ DEFAULTS: Final[Mapping[str, object]] = {
     "node.clock_jump_grace_ms": 0,
     # These run on real time but judge by the advanced clock, so their effect would depend on the test's duration.
     "broker.retention_check_interval_ms": _DAY_MS,
-    "groups.offsets_retention_ms": 1_000 * 366 * _DAY_MS,
     # The first use of a feature creates its internal topic.
     "groups.partitions": 1,
     "transactions.partitions": 1,

@@ -401,3 +401,33 @@ def test_a_group_that_never_committed_anything_goes_too(keeper):
 def test_keys_of_offsets_name_the_topic_by_id(empty):
     empty.commit(None, "t-0", 5)
     assert list(empty.group.offsets) == [TopicIdPartition(empty.topics.sizes["t"][0], 0)]
+
+
+@pytest.mark.parametrize("has_members", [False, True])
+def test_by_default_an_offset_stays_as_long_as_its_topic(has_members):
+    bench = Bench(t=1, u=1)
+    bench.commit(None, "t-0", 5)
+    if has_members:
+        bench.join("a", "u")
+    for _ in range(3):
+        assert bench.sweep() == 0
+        bench.pass_time(3_650 * DAY_MS)
+    assert bench.fetch() == {"t-0": 5}
+    bench.topics.delete("t")
+    assert bench.sweep() == 1
+
+
+def test_after_a_week_without_members_only_the_offsets_are_left():
+    used, unused = Bench(t=1), Bench(t=1)
+    for bench in (used, unused):
+        bench.join("a", "t")
+    used.commit("a", "t-0", 5)
+    for bench in (used, unused):
+        bench.leave("a")
+        bench.pass_time(7 * DAY_MS - 1)
+        bench.sweep()
+        assert "left" in bench.events()
+        bench.pass_time(1)
+        bench.sweep()
+    assert (used.fetch(), used.group.key_count, used.group.owner) == ({"t-0": 5}, 2, "")
+    assert unused.store == {}

@@ -26,6 +26,7 @@ from logcluster.core.coordinators.groups.pending import (
 )
 from logcluster.core.coordinators.groups.records import (
     CurrentValue,
+    EventRecord,
     GroupStateRecord,
     GroupValue,
     OffsetRecord,
@@ -65,6 +66,7 @@ from logcluster.model.errors import (
     UnstableOffsetCommit,
 )
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.limits import UNUSED_STATE_RETENTION_MS
 from logcluster.model.names import check_group_id
 
 UNSUBSCRIBED_GRACE_MS: Final = 24 * 60 * 60 * 1000
@@ -458,29 +460,32 @@ def _is_old(group: Group, offset: OffsetValue, settings: GroupSettings, wall_ms:
 
 
 def sweep(group: Group, context: Context) -> Result[GroupStateRecord, int]:
-    """Forget offsets whose time is over, and the group with its last one; says how many go.
+    """Remove expired offsets, and what an idle group no longer needs. The response is the number of removed offsets.
 
-    An offset of a group without members goes when, for the retention time, the group is empty and the offset itself is
-    unchanged: tools commit to groups that never had members. A group that never committed anything goes after the
-    retention time, too. While a transaction is open in the group, nothing grows old: it may be aborted, and somebody
-    reads on from here. An offset of a deleted topic goes with the next sweep. A topic that the leader of a shard does
-    not know is deleted, not too new: offsets are committed only for topics that the leader of then knew, and a later
-    leader learned of its leadership from the same metadata, after that.
+    By default, an offset goes only with its topic. Even a group that has read everything needs it, or a client that
+    defaults to `latest` would skip what is written later. A topic that the leader of a shard does not know is deleted,
+    not too new: an earlier leader knew it, and this one learned of its leadership from the same metadata, after that.
 
-    In a group with members, an offset of a topic that none of them uses expires by its commit time (KIP-496).
+    With a shorter retention, an offset expires once the group has been empty, and the offset unchanged, for that time.
+    In a group with members, an offset of a topic that none of them uses expires by its commit time (KIP-496). Nothing
+    expires while a transaction is open in the group.
+
+    An idle group loses its events, and is removed if it has no offsets.
     """
     expired = _expired(group, context)
     if group.value is None:
         return Result(response=0)
     empty_since_ms = None if group.pending or group.rounds.joined else group.value.empty_since_ms
-    if len(expired) == len(group.offsets) and empty_since_ms is not None:
-        is_old = context.wall_ms - empty_since_ms >= context.settings.offsets_retention_ms
-        if expired or is_old:
-            return Result(records=group.removal(), response=len(expired))
-    if not expired:
-        return Result(response=0)
+    idle_ms = min(UNUSED_STATE_RETENTION_MS, context.settings.offsets_retention_ms)
+    is_idle = empty_since_ms is not None and context.wall_ms - empty_since_ms >= idle_ms
+    if len(expired) == len(group.offsets) and empty_since_ms is not None and (expired or is_idle):
+        return Result(records=group.removal(), response=len(expired))
     draft = Draft(group, context)
     for partition in expired:
         draft.put(OffsetRecord(group=group.name, partition=partition, value=None))
-    draft.event("expired", f"committed offsets of {len(expired)} partitions expired, or their topics were deleted")
+    if expired:
+        draft.event("expired", f"committed offsets of {len(expired)} partitions expired, or their topics were deleted")
+    elif is_idle and all(context.wall_ms - event.time_ms >= idle_ms for event in group.events.values()):
+        for sequence in sorted(group.events):
+            draft.put(EventRecord(group=group.name, sequence=sequence, value=None))
     return Result(records=draft.finish(), response=len(expired))

@@ -13,6 +13,7 @@ from logcluster.core.coordinators.groups.classic_requests import ClassicDescript
 from logcluster.core.coordinators.groups.records import EventValue, MemberState, MemberValue, OffsetValue
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.limits import OFFSETS_RETENTION_MS_DEFAULT
 from logcluster.model.transactions import TransactionIdentity
 
 JOIN_EPOCH: Final = 0
@@ -263,8 +264,8 @@ class GroupSettings:
     """A member whose connection was lost, and that says nothing for so long, is evicted; static members are not."""
     members_max: int = 1_000
     offset_metadata_bytes_max: int = 4_096
-    offsets_retention_ms: int = 7 * 24 * 60 * 60 * 1000
-    """Of offsets in a group without members."""
+    offsets_retention_ms: int = OFFSETS_RETENTION_MS_DEFAULT
+    """Of offsets in topics that no member subscribes to."""
     initial_rebalance_delay_ms: int = 500
     """A classic group without members waits so long for more of them after each one that joins."""
     events_max: int = 200

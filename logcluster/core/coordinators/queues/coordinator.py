@@ -15,6 +15,7 @@ from logcluster.core.coordinators.queues.queue_state import QueueState
 from logcluster.core.coordinators.queues.records import HistoryRecord, QueueRecord, StateRecord, StateValue
 from logcluster.model.errors import FencedQueueState, NonEmptyGroup
 from logcluster.model.internal_topics import QUEUE_TOPIC
+from logcluster.model.limits import UNUSED_STATE_RETENTION_MS
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueueProgress, QueueRecordState, QueueStateChange, StoredQueue
 
@@ -23,7 +24,7 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
     """The request handlers for queue state. Each receives the entity, the monotonic time and the wall-clock time.
 
     Args:
-        retention_ms: a queue that was read and never written is removed after this time.
+        retention_ms: a queue that was read and never written is removed after this time, or a week if shorter.
     """
 
     topic = QUEUE_TOPIC
@@ -147,7 +148,8 @@ class QueueCoordinator(Coordinator[QueueState, QueueRecord]):
 
     def is_stale(self, value: StateValue | None, wall_ms: int) -> bool:
         """Whether a queue has no progress, and was not read for the retention time."""
-        return value is not None and value.progress is None and wall_ms - value.changed_ms >= self.retention_ms
+        retention_ms = min(self.retention_ms, UNUSED_STATE_RETENTION_MS)
+        return value is not None and value.progress is None and wall_ms - value.changed_ms >= retention_ms
 
 
 def _check_epoch(value: StateValue | None, leader_epoch: int) -> None:
