@@ -37,6 +37,7 @@ from logcluster.model.rights import (
     Acl,
     AclOperation,
     PatternType,
+    Permission,
     QuotaKey,
     ResourceType,
     ScramVerifier,
@@ -152,7 +153,7 @@ def full_principal(text: str) -> str:
 
 
 def check_acl(acl: Acl) -> None:
-    """Check a rule.
+    """Check a rule, which an earlier release may have stored.
 
     Raises:
         InvalidRequest: it could never hold for anybody or anything, or not as it reads; says why.
@@ -182,6 +183,45 @@ def check_acl(acl: Acl) -> None:
             f"operation {acl.operation.name} does not apply to {kind_text(acl.resource_type, with_article=True)}",
             hint=f"use one of ALL, {known}",
         )
+
+
+def check_new_acl(acl: Acl) -> None:
+    """Check a rule that somebody adds. Beyond `check_acl`, it must not merely seem to match.
+
+    Raises:
+        InvalidRequest: as `check_acl`, or a part is legal but would be taken literally; says what to write.
+    """
+    what, name, who = kind_text(acl.resource_type), acl.resource_name, acl.principal.partition(":")[2]
+    is_mqtt, shown = acl.resource_type is ResourceType.MQTT_TOPIC, repr(abbreviated(name))
+    if _is_pattern(name, acl.permission):
+        raise InvalidRequest(
+            f"the * in the {what} name {shown} is not a wildcard",
+            hint="use + for one level of a filter, and # for all remaining levels"
+            if is_mqtt
+            else "to match the start of names, omit the * and make the ACL a prefix (`--prefix`, `prefix: true`)",
+        )
+    check_acl(acl)
+    if _is_pattern(who, acl.permission):
+        raise InvalidRequest(
+            f"the * in the principal {acl.principal!r} is not a wildcard",
+            hint="give the users a role and name that, or use 'User:*' for all users",
+        )
+    if who.startswith((USER, ROLE)):
+        raise InvalidRequest(f"the principal {acl.principal!r} has two prefixes", hint=f"write {who!r}")
+    if acl.host != ANY and ((host := ip_address(acl.host)).is_unspecified or getattr(host, "ipv4_mapped", None)):
+        raise InvalidRequest(
+            f"no client has the address {acl.host}", hint="use '*' for any host, and write IPv4 addresses as 10.0.0.7"
+        )
+    if acl.permission is Permission.DENY and name != name.strip():
+        raise InvalidRequest(f"the {what} name {shown} has surrounding whitespace")
+    if not is_mqtt and any(placeholder in name for placeholder in PLACEHOLDERS):
+        raise InvalidRequest(f"the {what} name {shown} has a placeholder, which only MQTT topic filters support")
+
+
+def _is_pattern(name: str, permission: Permission) -> bool:
+    """Whether an asterisk was probably meant as a wildcard. In doubt, only the rule that fails closed is accepted."""
+    name = name.replace("=*.", "")  # the subject of a wildcard certificate
+    return name != ANY and (ANY in name if permission is Permission.DENY else name.endswith(ANY))
 
 
 def _check_resource(acl: Acl) -> None:

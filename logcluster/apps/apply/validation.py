@@ -250,7 +250,7 @@ class _Validator:
                 pattern = PatternType.PREFIXED if is_prefix and kind != ResourceType.CLUSTER else PatternType.LITERAL
                 acl = Acl(rights_checks.full_principal(who), host, permission, operation, kind, pattern, name)
                 with self._collecting(node.line):
-                    _check_acl(acl, node.line)
+                    rights_checks.check_new_acl(acl)
                     self.spec.acls.setdefault(acl, node.line)
 
     def _quota(self, node: Node) -> None:
@@ -330,14 +330,6 @@ def _pairs(
         if operation in operations and all(used is not operation for used, _, _ in pairs):
             raise InvalidValueError(line, f"operation {word} applies to none of the ACL's resources")
     return pairs
-
-
-def _check_acl(acl: Acl, line: int) -> None:
-    name = acl.resource_name
-    if acl.resource_type is ResourceType.TOPIC and name.endswith(ANY) and name != ANY:
-        hint = f"to match a prefix, use {shown(name[:-1])} with `prefix: true`"
-        raise InvalidValueError(line, f"{shown(name)} is not a valid topic name", hint)
-    rights_checks.check_acl(acl)
 
 
 def _entity(node: Node, key: str) -> str:

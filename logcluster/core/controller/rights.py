@@ -73,6 +73,7 @@ from logcluster.model.rights import Acl, ScramVerifier, User
 from logcluster.model.rights_checks import (
     check_acl,
     check_fingerprint,
+    check_new_acl,
     check_quota,
     check_role,
     check_user_name,
@@ -284,7 +285,7 @@ class Rights:
         for acl in map(self._rights.resolved_acl, request.acls):
             error: LogClusterError | None = None
             try:
-                check_acl(acl)
+                check_new_acl(acl)
                 if acl not in self._rights.acls and acl not in added:
                     if len(self._rights.acls) + len(added) >= ACLS_MAX:
                         raise Overloaded(

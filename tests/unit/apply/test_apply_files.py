@@ -167,6 +167,7 @@ def test_a_star_is_the_default_quota() -> None:
         ("acls:\n- {principal: a, operation: write, topic: t, group: g}", 2, "applies to a group"),
         ("acls:\n- {principal: a, operation: [read, write], group: g}", 2, "write applies to none"),
         ("acls:\n- {principal: a, operation: read, topic: t*}", 2, "`prefix: true`"),
+        ("acls:\n- {principal: a, operation: read, group: g*, deny: true}", 2, "`prefix: true`"),
         ("acls:\n- {principal: a, operation: read, topic: t, host: example.com}", 2, "IP address"),
         ("acls:\n- {principal: a, operation: read, topic: t, permission: deny}", 2, "`deny: true`"),
         ("acls:\n- principal: a\n  operation: read\n  topic: t\n  deny:\n", 5, "deny has no value"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from ipaddress import ip_address
 
 import pytest
 from support.core.controller_bench import FOUNDED, Bench
@@ -16,6 +17,7 @@ from logcluster.core.controller.rights_requests import (
     CreateUser,
     DeleteAcls,
     DeleteUser,
+    ImportRights,
     QuotaChange,
 )
 from logcluster.core.metadata.records import AclRecord, QuotaRecord, UserRecord
@@ -322,6 +324,46 @@ def test_rules_that_could_never_hold_are_refused(bench, changes, said):
     assert isinstance(error, InvalidRequest)
     assert said in error.message
     assert not bench.image.rights.acls
+
+
+def denial(resource_type=ResourceType.GROUP, name="billing", principal="User:alice", **options):
+    return Acl.deny(principal, AclOperation.ALL, resource_type, name, **options)
+
+
+@pytest.mark.parametrize(
+    ("acl", "said"),
+    [
+        (denial(name="bill*"), "not a wildcard"),
+        (denial(name="bill*", prefixed=True), "not a wildcard"),
+        (denial(name="*-test"), "not a wildcard"),
+        (denial(ResourceType.TRANSACTIONAL_ID, "pay.*"), "not a wildcard"),
+        (denial(ResourceType.MQTT_TOPIC, "devices/*/firmware"), "not a wildcard"),
+        (denial(principal="User:temp*"), "not a wildcard"),
+        (denial(principal="User:CN=*,O=Example"), "not a wildcard"),
+        (denial(principal="Role:dev*"), "not a wildcard"),
+        (denial(name="bill*")._replace(permission=Permission.ALLOW), "not a wildcard"),
+        (denial(name="billing "), "whitespace"),
+        (denial(name="${user}.", prefixed=True), "placeholder"),
+        (denial(principal="User:Role:ops"), "two prefixes"),
+        (denial(host="0.0.0.0"), "no client"),
+        (denial(host=str(ip_address("::ffff:10.0.0.7"))), "no client"),
+    ],
+)
+def test_a_rule_that_only_seems_to_match_is_refused_unless_it_was_stored_before(bench, acl, said):
+    (error,) = bench.do(CreateAcls(acls=(acl,)))
+    assert isinstance(error, InvalidRequest) and said in error.message
+    assert not bench.image.rights.acls
+    bench.do(ImportRights(acls=(acl,)))  # as by a restore or a standby
+    assert list(bench.image.rights.acls) == [acl]
+
+
+def test_names_that_do_contain_an_asterisk_can_be_used(bench):
+    acls = (
+        denial(name="*", principal="User:*"),
+        denial(ResourceType.TRANSACTIONAL_ID, "CN=*.example.com.", "User:CN=*.example.com", prefixed=True),
+        denial(name="a*b")._replace(permission=Permission.ALLOW),
+    )
+    assert bench.do(CreateAcls(acls=acls)) == (None, None, None)
 
 
 def test_rules_are_bounded(bench, monkeypatch):

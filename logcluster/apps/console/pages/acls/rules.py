@@ -23,7 +23,7 @@ from logcluster.model.rights import (
     User,
     kind_text,
 )
-from logcluster.model.rights_checks import canonical_address, check_acl, full_principal
+from logcluster.model.rights_checks import canonical_address, check_new_acl, full_principal
 
 Value = TypeVar("Value", AclOperation, ResourceType, PatternType, Permission)
 
@@ -63,10 +63,6 @@ def new_rules(fields: Mapping[str, str], operation_words: Sequence[str]) -> list
     if not operations:
         raise InvalidRequest("no operation is selected", hint="select at least one")
     kind, name = resource_of(fields, operations)
-    if kind is ResourceType.TOPIC and name.endswith(ANY) and name != ANY:
-        raise InvalidRequest(
-            f"{abbreviated(name)!r} is not a valid topic name", hint="to match a prefix, omit the * and choose Prefix"
-        )
     pattern = value_of(PatternType, fields.get("pattern_type", ""), "way to match")
     if kind in (ResourceType.CLUSTER, ResourceType.MQTT_TOPIC):  # the form hides the choice
         pattern = PatternType.LITERAL
@@ -74,7 +70,7 @@ def new_rules(fields: Mapping[str, str], operation_words: Sequence[str]) -> list
     host = canonical_address(fields.get("host", "").strip() or ANY)
     rules = [Acl(principal, host, permission, operation, kind, pattern, name) for operation in operations]
     for rule in rules:
-        check_acl(rule)
+        check_new_acl(rule)
     return rules
 
 
