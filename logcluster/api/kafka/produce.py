@@ -105,11 +105,13 @@ class ProduceRequests:
     def _open(
         self, request: Request, asked: ProduceRequest, failures: list[Failure], on_end: Callable[[], None]
     ) -> ProduceCall:
+        # acks=1 is the default of several clients, so only a topic's setting shows that somebody accepts a loss.
+        topic_decides = asked.acks == ACKS_LEADER and not asked.transactional_id
         return self._produce.open(
             request.caller,
             partial(self._report, request.presence, request.version, failures),
             on_end,
-            acks_all=asked.acks == ACKS_ALL,
+            acks_all=None if topic_decides else asked.acks != ACKS_NONE,
             timeout_ms=max(asked.timeout_ms, 0),
             transactional_id=asked.transactional_id,
             is_announced=request.version < WITHOUT_ANNOUNCEMENT,

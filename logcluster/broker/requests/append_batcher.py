@@ -124,7 +124,7 @@ class AppendBatcher:
                 continue
             header = batch.header
             size_bytes += header.size_bytes
-            if accepted and (size_bytes > TOGETHER_SIZE_BYTES_MAX or batch.call.acks_all != accepted[0].call.acks_all):
+            if accepted and (size_bytes > TOGETHER_SIZE_BYTES_MAX or batch.acks_all != accepted[0].acks_all):
                 _append_together(leadership, accepted, contents, times)
                 accepted, contents, size_bytes = [], [], header.size_bytes
             # Only now is it known whether the batches before it could be written.
@@ -177,7 +177,7 @@ def _append_together(
     leadership: Leadership, batches: list[IncomingBatch], contents: list[NewBatch], times: tuple[int, int]
 ) -> None:
     """Append batches that have the same `acks_all`, and settle them when they are safe enough."""
-    acks_all = batches[0].call.acks_all
+    acks_all = batches[0].acks_all
     outcomes: Sequence[Appended | LogClusterError]
     try:
         outcomes = leadership.append_all(contents, acks_all, times)
@@ -207,8 +207,8 @@ def _append_together(
 
 
 def _settle_when_safe(leadership: Leadership, end_offset: int, batches: list[IncomingBatch]) -> None:
-    call = batches[-1].call
-    if not (call.acks_all and leadership.when_committed(end_offset, call.deadline_ms, partial(_settle, batches))):
+    last = batches[-1]
+    if not (last.acks_all and leadership.when_committed(end_offset, last.call.deadline_ms, partial(_settle, batches))):
         _settle(batches, None)
 
 

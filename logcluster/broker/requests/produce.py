@@ -124,7 +124,7 @@ class ProduceHandler:
         on_error: OnError,
         on_end: Callable[[], None],
         *,
-        acks_all: bool,
+        acks_all: bool | None,
         timeout_ms: int = 0,
         transactional_id: str = "",
         is_announced: bool = False,
@@ -136,6 +136,7 @@ class ProduceHandler:
             on_error: called as soon as a batch fails, before or after its append.
             on_end: called once, when all of it is settled, perhaps before `ProduceCall.end` returns.
             acks_all: settle a batch when every in-sync replica has it; otherwise as soon as it is appended here.
+                None means the former, except in topics with `leader.acks.enable`.
             timeout_ms: how long the replicas may take; 0: the default.
             transactional_id: whose transaction the batches belong to; empty: to none.
             is_announced: the producer has told the coordinator of the partitions; see `TransactionJoiner.join`.
@@ -188,7 +189,8 @@ class ProduceHandler:
         """Add an authorized batch to this round, or queue it until its records are validated."""
         partition, header_filter, is_compacted, _ = target
         replica = partition.require_leader(batch.leader_epoch).replica
-        if not call.acks_all and self.may_be_replaced(partition.topic_id_partition):
+        batch.acks_all = acks_all = not replica.config.leader_acks_enable if call.acks_all is None else call.acks_all
+        if not acks_all and self.may_be_replaced(partition.topic_id_partition):
             raise NotLeaderOrFollower("the leader is cut off from the other brokers, and would lose the records")
         batch.call = call
         batch.keys = KeyWatch() if is_compacted else None
@@ -201,7 +203,7 @@ class ProduceHandler:
             call.size_bytes += size_bytes
             batch.header = header = validate_batch(batch.data, size_bytes_max=replica.config.max_message_bytes)
             if header.attributes & TRANSACTIONAL_FLAG or call.transactional_id:
-                check_transactional(header, call.transactional_id, acks_all=call.acks_all)
+                check_transactional(header, call.transactional_id, acks_all=acks_all)
                 self._access.check(call.caller, _WRITE_TRANSACTIONAL_ID, call.transactional_id)
             producer_id = header.producer_id
             rest = self._check(batch, replica, is_new)

@@ -46,6 +46,7 @@ class IncomingBatch:
     """
 
     __slots__ = (
+        "acks_all",
         "attempt",
         "call",
         "data",
@@ -64,6 +65,7 @@ class IncomingBatch:
     )
     # Set during validation.
     call: ProduceCall
+    acks_all: bool
     header: BatchHeader
     times: RecordTimes
     keys: KeyWatch | None
@@ -117,7 +119,7 @@ class ProduceCall:
         on_append: OnAppend | None,
         on_error: OnError,
         on_end: Callable[[], None],
-        acks_all: bool,
+        acks_all: bool | None,
         deadline_ms: int,
         transactional_id: str,
         is_announced: bool,

@@ -179,6 +179,7 @@ class Topics:
 
     def _config_of_new(self, topic: NewTopic) -> dict[str, str]:
         validate_overrides(topic.config)
+        self._state.image.check_topic_keys(topic.config)
         check_queue_settings(topic.config)
         check_flush_settings(topic.config)
         config = self._state.image.settings_with(topic.name, topic.config)
@@ -407,6 +408,7 @@ class Topics:
             set_values=request.set_values,
             unset_keys=request.unset_keys,
         )
+        self._state.image.check_topic_keys(request.set_values)
         if is_internal(topic.name):
             check_internal_settings(topic.name, changes)
         if any(topic.config.get(key) != value for key, value in changes.items()):

@@ -13,6 +13,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Any, Final, Generic, TypeVar, cast
 
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
 from logcluster.model.errors import InvalidConfig, InvalidRequest
 from logcluster.model.units import parse_duration_ms, parse_size_bytes
 
@@ -71,6 +72,8 @@ class ConfigKey:
     parse: Parser[ConfigValue]
     description: str
     """Plain text, shown by describe commands and in the settings reference."""
+    feature_level: int = FEATURE_LEVEL_MIN
+    """The lowest level at which it can be set."""
 
     def canonical(self, text: str) -> str:
         """A stored value as it is reported: `parse` accepts numbers that other languages cannot read, as `1_000`."""

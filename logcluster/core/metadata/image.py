@@ -18,7 +18,7 @@ from typing import Final
 from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
-from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MIN
 from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY, OWNER_KEY, group_config_bytes
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
@@ -43,7 +43,7 @@ from logcluster.core.metadata.records import (
 )
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration, check_partition
 from logcluster.core.metadata.rights_image import RightsDraft, RightsImage
-from logcluster.core.metadata.topic_config import TopicConfig
+from logcluster.core.metadata.topic_config import CONFIG_KEYS, TopicConfig
 from logcluster.core.metadata.topic_defaults import defaults_in, inherited_values
 from logcluster.model.errors import CoordinatorNotAvailable, UnsupportedVersion
 from logcluster.model.ids import TopicId, TopicIdPartition
@@ -162,6 +162,12 @@ class MetadataImage:
         """Raise `CoordinatorNotAvailable` unless the image is loaded."""
         if not self.is_loaded:
             raise CoordinatorNotAvailable("this broker has not loaded the cluster metadata yet", hint="try again")
+
+    def check_topic_keys(self, names: Iterable[str]) -> None:
+        """As `check_feature_level`, for topic settings that are about to be set."""
+        for name in names:
+            if name in CONFIG_KEYS and CONFIG_KEYS[name].feature_level > FEATURE_LEVEL_MIN:
+                self.check_feature_level(CONFIG_KEYS[name].feature_level, f"values of {name}")
 
     def check_feature_level(self, feature_level: int, what: str) -> None:
         """Refuse a feature that the nodes of the previous release lack, until the cluster has reached its level.

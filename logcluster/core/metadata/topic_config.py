@@ -130,6 +130,14 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             "kafka-reassign-partitions; other moves ignore it.",
         ),
         ConfigKey(
+            name="leader.acks.enable",
+            default="false",
+            parse=boolean,
+            description="Whether a Kafka producer with acks=1 gets its response as soon as the leader has the record. "
+            "A failover can then lose acknowledged records. Otherwise, the Kafka port treats acks=1 as acks=all.",
+            feature_level=5,
+        ),
+        ConfigKey(
             name="local.retention.bytes",
             default=str(_AS_TOTAL_RETENTION),
             parse=integer(_AS_TOTAL_RETENTION, INT64_MAX),
@@ -357,6 +365,7 @@ class TopicConfig:
     delete_retention_ms: int
     flush_mode: Literal["sync", "async"]
     follower_replication_throttled_replicas: str
+    leader_acks_enable: bool
     leader_replication_throttled_replicas: str
     local_retention_bytes: int | None
     local_retention_ms: int | None

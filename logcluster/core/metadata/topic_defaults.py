@@ -17,6 +17,7 @@ from logcluster.model.names import DEAD_LETTER_TOPICS
 
 TOPIC_KEYS: Final[Mapping[str, str]] = {
     "compression.type": "compression.type",
+    "leader.acks.enable": "leader.acks.enable",
     "log.cleaner.delete.retention.ms": "delete.retention.ms",
     "log.cleaner.max.compaction.lag.ms": "max.compaction.lag.ms",
     "log.cleaner.min.cleanable.ratio": "min.cleanable.dirty.ratio",
