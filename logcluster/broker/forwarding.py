@@ -129,6 +129,7 @@ def append_locally(
     on_end: Callable[[Sequence[LogClusterError | None], Sequence[int]], None],
     *,
     timeout_ms: int,
+    transactional_id: str = "",
 ) -> None:
     """Append batches to partitions that this broker leads, with its own rights and `acks=all`.
 
@@ -156,6 +157,8 @@ def append_locally(
     def end() -> None:
         on_end(errors, [batch.position[0] for batch in incoming])
 
-    call = produce.open(THIS_NODE, note_error, end, acks_all=True, timeout_ms=timeout_ms)
+    call = produce.open(
+        THIS_NODE, note_error, end, acks_all=True, timeout_ms=timeout_ms, transactional_id=transactional_id
+    )
     produce.append(call, incoming)
     call.end()

@@ -450,6 +450,7 @@ PROBES: Final[Mapping[str, str]] = {
     "queue.state.write_failed": "a write of a queue's state failed, and its outcome was looked up",
     "queue.transaction.added_late": "a transaction ended while a queue was being added to it",
     "queue.transaction.record_not_read": "a record was accepted in a transaction that its new leader had not read",
+    "relay.transaction.abandoned": "a coordinator aborted the open AMQP transaction of a failed broker",
     "relay.consume.link_lost": "the stream between a listener's broker and a queue's leader failed",
     "relay.consume.detached": "a leader ended a broker's attachment to a queue",
     "relay.consume.queue_failed": "a broker could not serve a queue, and detached its consumers",

@@ -14,6 +14,7 @@ from logcluster.broker.relay.consuming.durable import DurableConsuming
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.broker.relay.dead_letters import DROP_CAUSES
 from logcluster.broker.relay.relay import BrokerRelay, RelayEnvironment
+from logcluster.broker.relay.transaction_ids import TransactionIds
 from logcluster.broker.requests.route_rights import RouteRights
 from logcluster.core.amqp.delays import letter_of
 from logcluster.metrics.exposition import Sink
@@ -25,6 +26,7 @@ from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
 from logcluster.node.queues import Queues
 from logcluster.node.schedules import Schedules
+from logcluster.node.transactions import Transactions
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2_grpc, light_queues_pb2_grpc
 
@@ -65,7 +67,18 @@ class RelayComponent(Component):
             catalog=catalog,
             broker_id=context.node_id,
             incarnation_id=context.incarnation_id,
-            carrier=LaneCarrier(context.channels, context.produce, broker_id=context.node_id),
+            carrier_for=lambda transactional_id: LaneCarrier(
+                context.channels, context.produce, broker_id=context.node_id, transactional_id=transactional_id
+            ),
+            transaction_ids=TransactionIds(
+                context.components.require(Transactions).host,
+                peers,
+                process=(context.node_id, context.incarnation_id),
+                timeout_ms_max=lambda: context.settings.current.transactions.timeout_max_ms,
+                metadata=context.loader,
+                clock=context.clock,
+                scope=self._scope,
+            ),
             peers=peers,
             schedule=partial(schedule_records, context.components.require(Schedules).host, peers),
             metadata=context.loader,
@@ -112,7 +125,7 @@ class RelayComponent(Component):
 
     async def start(self) -> None:
         self._context.loader.subscribe(self._rights)
-        self._context.loader.subscribe(self.relay.publisher)
+        self._context.loader.subscribe(self.relay)
         self.consuming.start()
 
     def end_waits(self) -> None:

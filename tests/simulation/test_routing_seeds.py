@@ -29,6 +29,7 @@ def test_seeds_pass(seed: int) -> None:
     assert statistics["routing.settle.ack"] > 10
     assert statistics["routing.delay.ok"]
     assert statistics["routing.policy.ok"]
+    assert statistics["routing.commit.ok"]
 
 
 @pytest.mark.medium

@@ -9,7 +9,7 @@ from logcluster.api.amqp import methods
 from logcluster.api.amqp.consumers import Consumers
 from logcluster.api.amqp.context import ConnectionContext
 from logcluster.api.amqp.deliveries import Deliveries
-from logcluster.api.amqp.errors import AmqpError, ReplyCode, precondition_failed
+from logcluster.api.amqp.errors import AmqpError, ReplyCode, commit_failed, precondition_failed
 from logcluster.api.amqp.fetchers import Fetchers
 from logcluster.api.amqp.methods import Basic, Method, Tx
 from logcluster.api.amqp.publisher import Publisher
@@ -195,9 +195,14 @@ class Commands:
 
     async def _commit(self, method: Any) -> None:
         self._check_transactional()
-        await self.publisher.commit()  # if it fails, the channel is closed and the acknowledgements are dropped
+        # If this fails, the channel is closed and its deliveries are requeued.
+        is_durable = await self.publisher.commit(self.deliveries.acknowledgements())
         self.deliveries.commit()
-        await self._flush()
+        try:
+            await self.deliveries.flush()
+        except LogClusterError as error:
+            if not is_durable:
+                raise commit_failed(error) from error
         self._reply(Tx.CommitOk)
         self.consumers.refill_soon()
 

@@ -193,6 +193,14 @@ class Deliveries:
         if taken:
             self._uncommitted.append((taken, outcome))
 
+    def acknowledgements(self) -> dict[Holder, list[Delivered]]:
+        """Return what the transaction has acknowledged."""
+        by_holder: dict[Holder, list[Delivered]] = {}
+        for taken, outcome in self._uncommitted:
+            for _, (source, delivered, _) in taken if outcome == "ack" else ():
+                by_holder.setdefault(source.holder, []).append(delivered)
+        return by_holder
+
     def commit(self) -> None:
         uncommitted, self._uncommitted = self._uncommitted, []
         for taken, outcome in uncommitted:

@@ -63,6 +63,13 @@ def precondition_failed(message: str) -> AmqpError:
     return AmqpError(ReplyCode.PRECONDITION_FAILED, message)
 
 
+def commit_failed(error: errors.LogClusterError) -> AmqpError:
+    """Return 406 if nothing of a transaction takes effect. Otherwise the connection ends, as if the broker had died."""
+    if error.definite:
+        return precondition_failed(f"the transaction was not stored: {error.message}")
+    return AmqpError(ReplyCode.CONNECTION_FORCED, f"the transaction may have been committed: {error.message}")
+
+
 _REFUSALS: Final = (
     errors.AuthenticationFailed,
     errors.ClusterAuthorizationFailed,

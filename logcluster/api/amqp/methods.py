@@ -21,6 +21,7 @@ Method: TypeAlias = Frame
 
 PUBLISH: Final = Basic.Publish.index.to_bytes(4)
 ACK: Final = Basic.Ack.index.to_bytes(4)
+COMMIT: Final = Tx.Commit.index.to_bytes(4)
 CHANNEL_OPEN: Final = Channel.Open.index.to_bytes(4)
 CHANNEL_CLOSE: Final = Channel.Close.index.to_bytes(4)
 CHANNEL_CLOSE_OK: Final = Channel.CloseOk.index.to_bytes(4)

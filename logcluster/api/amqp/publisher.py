@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
 
 from logcluster.api.amqp import methods
 from logcluster.api.amqp.confirms import Confirms
 from logcluster.api.amqp.content import Incoming
 from logcluster.api.amqp.context import ConnectionContext
-from logcluster.api.amqp.errors import AmqpError, precondition_failed
+from logcluster.api.amqp.errors import AmqpError, commit_failed, precondition_failed
 from logcluster.broker.cluster_clock import stamp_ms
-from logcluster.broker.relay.ports import COPY_OVERHEAD_BYTES, Confirmation
+from logcluster.broker.relay.ports import COPY_OVERHEAD_BYTES, Confirmation, Holder
 from logcluster.core.amqp.frames import content_frames
 from logcluster.core.amqp.messages import Publication, has_expiration
 from logcluster.model.errors import DiskFull, InvalidRecord, LogClusterError, MessageTooLarge, QueueFull, ShuttingDown
 from logcluster.model.limits import MIB
 from logcluster.model.routing.entries import REPLY_QUEUE, NamedQueue
-from logcluster.model.routing.messages import Message
+from logcluster.model.routing.messages import Delivered, Message
 
 NO_ROUTE: Final = 312
 TRANSACTION_BYTES_MAX: Final = 64 * MIB
@@ -31,7 +34,8 @@ PUBLICATION_OVERHEAD_BYTES: Final = 512
 """The memory of an uncommitted message beyond what counts towards `TRANSACTION_BYTES_MAX`."""
 
 
-class _Uncommitted(NamedTuple):
+@dataclass(slots=True)
+class _Uncommitted:
     incoming: Incoming
     publication: Publication
     queues: Sequence[NamedQueue]
@@ -65,9 +69,9 @@ class Publisher:
         self._confirms: Confirms[Confirmation] = Confirms()
         self._sole_queues: dict[Confirmation, NamedQueue] = {}
         """For the unresolved writes that carry the only copy of a mandatory message."""
-        self._uncommitted: list[_Uncommitted] = []
+        self._uncommitted: deque[_Uncommitted] = deque()
         self._uncommitted_bytes = 0
-        self._is_closed = False
+        self._is_closed = self._is_committing = False
 
     @property
     def oldest_write(self) -> Confirmation | None:
@@ -104,11 +108,8 @@ class Publisher:
     def _append(self, incoming: Incoming, message: Message, queues: Sequence[NamedQueue]) -> Awaitable[None] | None:
         context = self._context
         session = context.session
-        context.published_count += 1
-        self._totals.published += 1
         count = len(queues)
-        if wait_ms := session.published(incoming.size_bytes * (count or 1)):
-            context.gate.throttle(wait_ms)
+        self._count(incoming, count)
         size_bytes = count * (incoming.size_bytes + COPY_OVERHEAD_BYTES)
         if count > COPIES_AT_ONCE_MAX or not session.pacing.has_room(self._user, size_bytes):
             return self._append_paced(incoming, message, queues)
@@ -121,6 +122,13 @@ class Publisher:
             context.listener.turns.spend(COPY_COST * count)
         self._watch(incoming, queues, writes)
         return None if congested is None else session.room(congested)
+
+    def _count(self, incoming: Incoming, copy_count: int) -> None:
+        context = self._context
+        context.published_count += 1
+        self._totals.published += 1
+        if wait_ms := context.session.published(incoming.size_bytes * (copy_count or 1)):
+            context.gate.throttle(wait_ms)
 
     async def _append_paced(self, incoming: Incoming, message: Message, queues: Sequence[NamedQueue]) -> None:
         """Publish each copy when there is memory for it. All queues get theirs, even if the channel closes."""
@@ -183,8 +191,10 @@ class Publisher:
         if isinstance(error, DiskFull):
             self._context.gate.disk_was_full()
         is_dropped = isinstance(error, QueueFull) and not self.is_transactional  # silently, as in RabbitMQ
+        if self._is_committing:
+            self._fail(commit_failed(error), methods.COMMIT)
         # A nack would not say why, and would invite retries that cannot succeed.
-        if isinstance(error, InvalidRecord | MessageTooLarge) or not (self.is_confirming or is_dropped):
+        elif isinstance(error, InvalidRecord | MessageTooLarge) or not (self.is_confirming or is_dropped):
             outcome = "was not stored" if error.definite else "may not have been stored"
             self._fail(precondition_failed(f"a published message {outcome}: {error.message}"), methods.PUBLISH)
 
@@ -231,34 +241,86 @@ class Publisher:
         context.transaction_bytes += size_bytes
         self._uncommitted.append(_Uncommitted(incoming, publication, queues, memory_bytes))
 
-    async def commit(self) -> None:
-        """Publish the transaction's messages and wait for them. The channel is closed if one fails."""
+    async def commit(self, acknowledgements: Mapping[Holder, Sequence[Delivered]]) -> bool:
+        """Store the transaction's messages, and return whether its acknowledgements are stored too.
+
+        The channel is closed if that fails.
+        """
         context = self._context
-        self._uncommitted.reverse()
-        while self._uncommitted:  # closing the channel empties the list
-            await context.listener.turns.begin(2 * COPY_COST)
-            if not context.gate.is_open():
-                await context.gate.wait()
-            await context.link.unclogged()
-            if not context.session.can_route:
-                await context.session.ready()
-            if not self._is_closed and (room := self._commit_one(self._uncommitted.pop())) is not None:
+        await self.stored()
+        if self._uncommitted:
+            await context.gate.wait()
+            await context.session.ready()
+        await self._reroute()
+        is_atomic = self._is_single_operation(sum(map(len, acknowledgements.values())))
+        if is_atomic or not context.session.has_transactions:
+            self._is_committing = is_atomic
+            await self._commit_directly()
+            self._is_committing = False
+            return False
+        try:
+            await self._commit_atomically(acknowledgements)
+        except LogClusterError as error:
+            if isinstance(error, DiskFull):
+                context.gate.disk_was_full()
+            raise commit_failed(error) from error
+        return True
+
+    def _is_single_operation(self, acknowledged_count: int) -> bool:
+        queues = list(islice((queue for entry in self._uncommitted for queue in entry.queues), 2))
+        # Outside a transaction, a refused message would become a dead letter.
+        has_side_effect = any(queue.options.overflow == "reject-publish-dlx" for queue in queues)
+        return len(queues) + acknowledged_count <= 1 and not has_side_effect
+
+    async def _reroute(self) -> None:
+        """A message arrives with its commit, so it must not go to a queue that has been replaced."""
+        session = self._context.session
+        for entry in list(self._uncommitted):
+            await self._context.listener.turns.begin(1 + len(entry.queues))
+            if any(map(session.is_deleted, entry.queues)):
+                await session.ready()
+                publication = entry.publication
+                current = session.route(
+                    entry.incoming.exchange, publication.routing_keys, publication.headers, publication.properties
+                )
+                kept = {one.name: one for one in (*entry.queues, *current) if not session.is_deleted(one)}
+                entry.queues = list(kept.values())
+
+    async def _commit_directly(self) -> None:
+        while self._uncommitted:  # closing the channel empties it
+            await self._context.listener.turns.begin(2 * COPY_COST)
+            await self._context.link.unclogged()
+            if not self._is_closed and (room := self._append(*self._take())) is not None:
                 await room
         self.rollback()
         await self.stored()
 
-    def _commit_one(self, entry: _Uncommitted) -> Awaitable[None] | None:
-        """A message arrives with its commit, so it must not have aged, or go to a queue that has been replaced."""
-        session = self._context.session
-        incoming, publication, queues, memory_bytes = entry
-        self._pool.add(self._user, -memory_bytes)  # first, because an exclusive queue needs the same pool
-        publication.restart_expiration(stamp_ms(self._context.listener.clock))
-        if any(map(session.is_deleted, queues)):
-            current = session.route(
-                incoming.exchange, publication.routing_keys, publication.headers, publication.properties
-            )
-            queues = list({one.name: one for one in (*queues, *current) if not session.is_deleted(one)}.values())
-        return self._append(incoming, publication.message, queues)
+    async def _commit_atomically(self, acknowledgements: Mapping[Holder, Sequence[Delivered]]) -> None:
+        context, unroutable = self._context, []
+        queues = (queue for entry in self._uncommitted for queue in entry.queues)
+        async with await context.session.begin(queues) as transaction:
+            while self._uncommitted:
+                incoming, message, targets = self._take()
+                self._count(incoming, len(targets))
+                if incoming.is_mandatory and not targets:
+                    unroutable.append(incoming)
+                for queue in targets:
+                    await transaction.publish(queue, message)
+            if self._is_closed:
+                return
+            await transaction.commit(acknowledgements)
+        for incoming in unroutable:
+            await context.link.unclogged()
+            if not self._is_closed:
+                self._return(incoming)
+        self.rollback()
+
+    def _take(self) -> tuple[Incoming, Message, Sequence[NamedQueue]]:
+        """Remove the oldest uncommitted message. Its time to live starts now."""
+        entry = self._uncommitted.popleft()
+        self._pool.add(self._user, -entry.memory_bytes)  # first, because an exclusive queue needs the same pool
+        entry.publication.restart_expiration(stamp_ms(self._context.listener.clock))
+        return entry.incoming, entry.publication.message, entry.queues
 
     def rollback(self) -> None:
         """Drop the transaction's messages."""

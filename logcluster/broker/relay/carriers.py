@@ -71,6 +71,9 @@ class Destination(NamedTuple):
 class Carrier(Protocol):
     """Sends batches. Requests to the same broker normally arrive in order."""
 
+    transactional_id: str
+    """Empty unless the batches belong to a transaction."""
+
     def send(self, broker: BrokerRegistration, parcels: Sequence[Parcel], results: Results) -> None:
         """Send one request, for queues that are either all light or all durable."""
 
@@ -96,7 +99,10 @@ def light_name(queue: NamedQueue) -> light_queues_pb2.LightQueueName:
 class LaneCarrier:
     """Appends to this broker's partitions directly, and reaches other brokers over the lane, without a task."""
 
-    def __init__(self, channels: Channels, produce: ProduceHandler, *, broker_id: int) -> None:
+    def __init__(
+        self, channels: Channels, produce: ProduceHandler, *, broker_id: int, transactional_id: str = ""
+    ) -> None:
+        self.transactional_id = transactional_id
         self._channels = channels
         self._produce = produce
         self._broker_id = broker_id
@@ -108,7 +114,13 @@ class LaneCarrier:
         is_light = parcels[0].queue.owner is not None
         if not is_light and broker.broker_id == self._broker_id:
             batches = [(address, data, epoch) for _, address, data, epoch in parcels]
-            append_locally(self._produce, batches, lambda errors, _: results(errors), timeout_ms=ATTEMPT_TIMEOUT_MS)
+            append_locally(
+                self._produce,
+                batches,
+                lambda errors, _: results(errors),
+                timeout_ms=ATTEMPT_TIMEOUT_MS,
+                transactional_id=self.transactional_id,
+            )
             return
         try:
             method = self._method(broker, is_light)
@@ -116,6 +128,7 @@ class LaneCarrier:
             results([error] * len(parcels))
             return
         request = _light_request(parcels) if is_light else _produce_request(parcels)
+        request.transactional_id = self.transactional_id
         call = method(request, timeout=ATTEMPT_TIMEOUT_MS / 1000)
         call.add_done_callback(partial(_report, results, len(parcels), is_light, broker.is_fenced))
 

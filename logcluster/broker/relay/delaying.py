@@ -14,16 +14,23 @@ from logcluster.broker.relay.ports import Confirmation
 from logcluster.broker.relay.publishing import resolved
 from logcluster.core.amqp.delays import to_waiting
 from logcluster.core.amqp.messages import EXCHANGE_HEADER
+from logcluster.core.relay.message_memory import memory_of
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import (
     Disconnected,
     LimitExceeded,
     LogClusterError,
+    MessageTooLarge,
     Overloaded,
     RequestTimedOut,
     ShuttingDown,
 )
-from logcluster.model.limits import KIB, REQUEST_DEADLINE_MS_DEFAULT, SCHEDULES_PER_REQUEST_MAX
+from logcluster.model.limits import (
+    KIB,
+    REQUEST_DEADLINE_MS_DEFAULT,
+    SCHEDULED_SIZE_BYTES_MAX,
+    SCHEDULES_PER_REQUEST_MAX,
+)
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.model.routing.holding import is_holding
 from logcluster.model.routing.messages import Message
@@ -36,6 +43,21 @@ BATCH_BYTES_MAX: Final = 512 * KIB
 """A larger message has its own batch, so that it fails alone if it is too large."""
 MESSAGE_OVERHEAD_BYTES: Final = 400
 CONGESTED_BATCHES: Final = 4
+AUTHOR_HEADER: Final = "amqp.author"
+"""On a message from a transaction, until it is scheduled."""
+
+
+def to_holding(message: Message, author: str) -> Message:
+    """Return what a transaction appends to a holding queue, because schedule coordinators are no participants.
+
+    The message keeps its `x-delay`, so the queue routes it back to `DelayedPublisher`.
+
+    Raises:
+        InvalidRecord, MessageTooLarge: it could never be scheduled.
+    """
+    if (size_bytes := memory_of(to_waiting(message)[1])) > SCHEDULED_SIZE_BYTES_MAX:
+        raise MessageTooLarge(f"a delayed message has {size_bytes} bytes, but the limit is {SCHEDULED_SIZE_BYTES_MAX}")
+    return message._replace(headers=[*message.headers, (AUTHOR_HEADER, author.encode())]) if author else message
 
 
 @dataclass(slots=True)
@@ -91,6 +113,9 @@ class DelayedPublisher:
         """See `Publishing.delay`."""
         if self._scope.is_closed:
             return resolved(ShuttingDown())
+        if (named := dict(message.headers).get(AUTHOR_HEADER)) is not None:
+            author = author or named.decode(errors="replace")
+            message = message._replace(headers=[header for header in message.headers if header[0] != AUTHOR_HEADER])
         try:
             scheduled = self._scheduled(queue, message)
             self._pool.check(user, size_bytes := scheduled.ByteSize() + MESSAGE_OVERHEAD_BYTES)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.relay.consuming.lifetimes import LATE_MS
@@ -16,6 +16,7 @@ from logcluster.model.errors import LogClusterError, QueueFull, QueueNotFound
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, BROKERS_MAX
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
 from logcluster.model.routing.messages import DeadLetterReason, Delivered, Message
+from logcluster.model.transactions import Outcome as TransactionOutcome, TransactionIdentity
 from logcluster.record.batch import decode_records, validate_batch
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN
@@ -58,12 +59,20 @@ class _Hosted:
         """Exists once the queue's lifetime is over, and is set after the first attempt to delete it."""
 
 
+class _Pending(NamedTuple):
+    """The messages of an open transaction, and the task that learns its outcome if its broker does not report it."""
+
+    messages: dict[_Hosted, list[Message]]
+    fallback: asyncio.Task[None]
+
+
 class LightQueues:
     """The light queues of one broker.
 
     Args:
         delete: removes a queue from the catalog, which then calls `remove`.
         dead_letter: takes the messages that a queue has ended.
+        await_outcome: returns the outcome of a transaction whose broker has failed.
         report: takes the limit and the user of each refusal.
     """
 
@@ -72,6 +81,7 @@ class LightQueues:
         *,
         delete: Callable[[NamedQueue], Awaitable[None]],
         dead_letter: Callable[[NamedQueue, Letters], None],
+        await_outcome: Callable[[TransactionIdentity], Awaitable[TransactionOutcome]],
         memory: MessageMemory,
         report: Callable[[str, str], None],
         clock: Clock,
@@ -79,6 +89,8 @@ class LightQueues:
     ) -> None:
         self._delete = delete
         self._dead_letter = dead_letter
+        self._await_outcome = await_outcome
+        self._pending: dict[TransactionIdentity, _Pending] = {}
         self._scope = scope
         self._queues: dict[LightKey, _Hosted] = {}
         self._due: dict[_Hosted, None] = {}
@@ -115,6 +127,8 @@ class LightQueues:
                 timer.cancel()
         self._pass_on(hosted)
         consumers = list(hosted.state.consumers)
+        for pending in self._pending.values():
+            hosted.state.abort(pending.messages.pop(hosted, ()))
         hosted.state.clear()
         for consumer in consumers:
             assert consumer.receiver is not None
@@ -125,17 +139,17 @@ class LightQueues:
         for hosted in list(self._queues.values()):
             self.remove(hosted.queue)
 
-    def publish(self, queue: NamedQueue, message: Message) -> None:
-        """Append a message, or discard it if the queue does not exist.
+    def publish(self, queue: NamedQueue, message: Message, transaction: TransactionIdentity | None = None) -> None:
+        """Append a message, now or when its transaction commits. It is discarded if the queue does not exist.
 
         Raises:
             QueueFull: the queue refuses it.
         """
         hosted = self._queues.get(light_key(queue))
         if hosted is not None:
-            self._append(hosted, (message,))
+            self._append(hosted, (message,), transaction)
 
-    def publish_batch(self, key: LightKey, data: bytes) -> None:
+    def publish_batch(self, key: LightKey, data: bytes, transactional_id: str = "") -> None:
         """Append another broker's batch, unless it is a duplicate or the queue does not exist.
 
         Raises:
@@ -151,21 +165,47 @@ class LightQueues:
         if hosted.producers.check_append(*numbers, header.record_count) is not None:
             return
         records = decode_records(data, check_crc=False)
-        self._append(hosted, [Message(r.key, r.value or b"", r.headers) for r in records])
+        transaction = TransactionIdentity(transactional_id, *numbers[:2]) if transactional_id else None
+        self._append(hosted, [Message(r.key, r.value or b"", r.headers) for r in records], transaction)
         hosted.producers.record(*numbers, base_offset=0, last_offset=len(records) - 1, timestamp_ms=0, now_ms=0)
 
-    def _append(self, hosted: _Hosted, messages: Sequence[Message]) -> None:
+    def end_transaction(self, transaction: TransactionIdentity, outcome: TransactionOutcome) -> None:
+        """Append or discard the messages of a transaction. Idempotent."""
+        if (pending := self._pending.pop(transaction, None)) is None:
+            return
+        pending.fallback.cancel()
+        for hosted, messages in pending.messages.items():
+            if outcome == "commit":
+                hosted.state.commit(messages, stamp_ms(self.clock))
+                self.touch(hosted)
+            else:
+                hosted.state.abort(messages)
+
+    async def _end_abandoned(self, transaction: TransactionIdentity) -> None:
+        self.end_transaction(transaction, await self._await_outcome(transaction))
+
+    def _prepare(self, hosted: _Hosted, messages: Sequence[Message], transaction: TransactionIdentity) -> None:
+        hosted.state.prepare(messages, self.clock.now_ms())
+        if transaction not in self._pending:
+            fallback = self._scope.spawn(self._end_abandoned(transaction), name="light-transaction")
+            self._pending[transaction] = _Pending({}, fallback)
+        self._pending[transaction].messages.setdefault(hosted, []).extend(messages)
+
+    def _append(self, hosted: _Hosted, messages: Sequence[Message], transaction: TransactionIdentity | None) -> None:
         self.touch(hosted)
         now_ms = self.clock.now_ms()
         has_ttl = hosted.queue.options.message_ttl_ms is not None
         try:
-            hosted.state.publish(messages, now_ms, stamp_ms(self.clock) if has_ttl else now_ms)
+            if transaction is None:
+                hosted.state.publish(messages, now_ms, stamp_ms(self.clock) if has_ttl else now_ms)
+            else:
+                self._prepare(hosted, messages, transaction)
         except QueueFull as error:
             limit = str(error.facts["limit"])
             if limit == LENGTH_LIMIT or not self._reclaim(now_ms):
                 self._report(limit, hosted.state.user)
                 raise
-            self._append(hosted, messages)
+            self._append(hosted, messages, transaction)
 
     def _reclaim(self, now_ms: int) -> bool:
         """End the expired messages of all queues, unless that was just done. Return whether there were any."""
@@ -330,6 +370,9 @@ class LightHolder:
         else:
             state.requeue(self, offsets, self._host.clock.now_ms())
         self._host.touch(self._hosted)
+
+    async def accept(self, deliveries: Sequence[Delivered], transaction: TransactionIdentity) -> None:
+        """Nobody else can get these messages, and the queue ends with this broker, so there is nothing to store."""
 
     async def flush(self) -> None:
         # A client that has closed the last consumer of an auto-delete queue expects the queue to be gone.

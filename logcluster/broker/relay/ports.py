@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from typing import Final, Literal, NamedTuple, Protocol, TypeAlias
+from collections.abc import Mapping, Sequence
+from typing import Final, Literal, NamedTuple, Protocol, Self, TypeAlias
 
 from logcluster.broker.relay.pacing import Pacing
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, KIB
 from logcluster.model.routing.entries import NamedQueue, Owner, QueueCounts
 from logcluster.model.routing.messages import Delivered, Message
+from logcluster.model.transactions import TransactionIdentity
 
 BODY_SIZE_BYTES_MAX: Final = BATCH_SIZE_BYTES_MAX - 192 * KIB
 """The largest body that a listener should accept. The rest of a batch is for properties and dead-letter history."""
@@ -43,6 +44,13 @@ class Holder(Protocol):
 
     def settle(self, deliveries: Sequence[Delivered], outcome: Outcome) -> None:
         """Report an outcome. It is retried until it is stored, or the queue is gone. A `receipt` is enough."""
+
+    async def accept(self, deliveries: Sequence[Delivered], transaction: TransactionIdentity) -> None:
+        """Make an acknowledgement part of a transaction. The holder keeps the messages until `settle`. Idempotent.
+
+        Raises:
+            InvalidRecordState: one of them has been requeued, because this broker was out of contact.
+        """
 
     def give_back(self, deliveries: Sequence[Delivered]) -> None:
         """Return messages that the client has never seen. They do not count as delivered."""
@@ -161,11 +169,36 @@ class Publishing(Protocol):
         """Wait until the queue is not congested. Pending messages are stored or fail within 30 seconds."""
 
 
+class Transaction(Protocol):
+    """Messages and acknowledgements that take effect together or not at all.
+
+    After a definite error, none of them ever takes effect. Only `commit` raises other errors.
+    """
+
+    async def publish(self, queue: NamedQueue, message: Message) -> None:
+        """Add a message, when there is memory for it. A refusal may be raised by a later call."""
+
+    async def commit(self, acknowledgements: Mapping[Holder, Sequence[Delivered]]) -> None:
+        """Return when the queues have the messages. The caller must then `settle` the deliveries, to release them."""
+
+    async def __aenter__(self) -> Self: ...
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        """Abort the transaction unless it has committed."""
+
+
 class Relay(Consuming, Publishing, Protocol):
     """All queues of the cluster, light and durable, as seen from one broker."""
 
     users: dict[Owner, str]
     """The user of each connection to this broker, who is charged for its exclusive queues."""
+
+    @property
+    def has_transactions(self) -> bool:
+        """False during a rolling upgrade, while some brokers may not take part in them."""
+
+    async def begin(self, user: str, author: str) -> Transaction:
+        """Begin a transaction. The arguments are as for `delay`."""
 
     def open_reply_queue(self, virtual_host: str, user: str = "") -> NamedQueue:
         """Create a light queue that is not in the catalog. Its name tells every broker where it is."""

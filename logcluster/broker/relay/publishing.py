@@ -286,7 +286,10 @@ class Publisher:
             line = _Line(queue, former.identities)
             line.outbox.succeed(former.outbox)
         else:
-            line = _Line(queue, self._identities if self._epochs is None else Identities(self._epochs.current()))
+            identities = self._identities
+            if self._epochs is not None:
+                identities = Identities(self._epochs.current(), is_transactional=bool(self._carrier.transactional_id))
+            line = _Line(queue, identities)
         self._lines[queue_key(queue)] = line
         if self._sweep_timer is None:
             self._sweep_timer = asyncio.get_running_loop().call_later(SWEEP_INTERVAL_MS / 1000, self._sweep)

@@ -28,22 +28,34 @@ from logcluster.broker.relay.ports import (
     Dependents,
     Fetcher,
     Receiver,
+    Transaction,
 )
-from logcluster.broker.relay.publishing import Publisher, resolved
+from logcluster.broker.relay.publishing import Epochs, Publisher, resolved
+from logcluster.broker.relay.transaction_ids import TransactionIds
+from logcluster.broker.relay.transactions import RelayTransaction, TransactionEnvironment
 from logcluster.broker.requests.pools import Pools
-from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.named_queues import amqp_standby_source
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.relay.light_queue import LENGTH_LIMIT
 from logcluster.core.relay.message_memory import MessageMemory, memory_of
 from logcluster.core.relay.reply_names import is_reply_queue, reply_name, reply_queue
-from logcluster.model.errors import LogClusterError, QueueFull, QueueLocked, QueueNotFound, TopicReadOnly
+from logcluster.model.errors import (
+    LogClusterError,
+    QueueFull,
+    QueueLocked,
+    QueueNotFound,
+    TopicReadOnly,
+    TransactionAborted,
+)
 from logcluster.model.limits import REQUEST_DEADLINE_MS_DEFAULT
 from logcluster.model.routing.entries import NamedQueue, Owner, QueueCounts
 from logcluster.model.routing.holding import (
     is_holding,
 )
 from logcluster.model.routing.messages import Message
+from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.entropy import Entropy
 from logcluster.runtime.loop_budget import LoopBudget
@@ -51,8 +63,10 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.turn_end import TurnEnd
 from logcluster.wire.gen.logcluster.internal.v1 import light_queues_pb2 as pb, light_queues_pb2_grpc
 from logcluster.wire.gen.logcluster.v1.schedules_pb2 import ScheduleRecordsRequest
+from logcluster.wire.transaction_identity import OUTCOME_TO_MESSAGE, transaction_to_message
 
 COUNT_POLICY: Final = RetryPolicy(backoff_ms=100, attempt_timeout_ms=2_000)
+NOTIFY_TIMEOUT_MS: Final = 5_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +76,9 @@ class RelayEnvironment:
     broker_id: int
     incarnation_id: bytes
     catalog: Catalog
-    carrier: Carrier
+    carrier_for: Callable[[str], Carrier]
+    """Returns a carrier for a transactional ID, which may be empty."""
+    transaction_ids: TransactionIds
     peers: Peers
     schedule: Callable[[ScheduleRecordsRequest, int], Awaitable[None]]
     metadata: MetadataLoader
@@ -79,7 +95,7 @@ class RelayEnvironment:
 
 
 class BrokerRelay:
-    """Implements `Relay`. It must watch the catalog, and `publisher` must be subscribed to the metadata.
+    """Implements `Relay`. It must watch the catalog, and be subscribed to the metadata.
 
     Args:
         durable: the reading side of durable queues.
@@ -87,6 +103,7 @@ class BrokerRelay:
 
     def __init__(self, environment: RelayEnvironment, durable: Consuming) -> None:
         catalog, clock, scope = environment.catalog, environment.clock, environment.scope
+        self._environment = environment
         self._catalog = catalog
         self._durable = durable
         self._broker_id = environment.broker_id
@@ -116,13 +133,14 @@ class BrokerRelay:
         self.light_queues = LightQueues(
             delete=lambda queue: catalog.delete_queue(queue, queue.owner),
             dead_letter=self.dead_letters.send,
+            await_outcome=environment.transaction_ids.await_outcome,
             memory=memory,
             report=pools.report,
             clock=clock,
             scope=scope,
         )
         self.publisher = Publisher(
-            environment.carrier,
+            environment.carrier_for(""),
             metadata=environment.metadata,
             pool=pools["unconfirmed_messages"],
             take_producer_id=environment.producer_ids.take,
@@ -140,12 +158,33 @@ class BrokerRelay:
             entropy=environment.entropy,
             scope=scope,
         )
+        self._publishers = {self.publisher: None}
+        """The shared one, and that of each open transaction."""
+        self._transactions = TransactionEnvironment(
+            broker_id=environment.broker_id,
+            ids=environment.transaction_ids,
+            light_queues=self.light_queues,
+            pacing=self.pacing,
+            open_publisher=self._open_publisher,
+            close_publisher=self._close_publisher,
+            notify=self._notify,
+            clock=clock,
+            turns=environment.turns,
+            scope=scope,
+        )
 
     def close(self) -> None:
         """Delete the light queues, and fail the unconfirmed messages."""
         self.light_queues.close()
-        self.publisher.close()
+        for publisher in self._publishers:
+            publisher.close()
         self._delayed.close()
+
+    def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
+        """See `MetadataPublisher`."""
+        for publisher in self._publishers:
+            publisher.on_metadata(image, delta)
+        self._transactions.ids.on_metadata(image, delta)
 
     def queue_added(self, queue: NamedQueue) -> None:
         """See `QueueWatcher`."""
@@ -155,12 +194,14 @@ class BrokerRelay:
     def queue_changed(self, queue: NamedQueue) -> None:
         """See `QueueWatcher`."""
         self.light_queues.change(queue)
-        self.publisher.queue_changed(queue)
+        for publisher in self._publishers:
+            publisher.queue_changed(queue)
 
     def queue_removed(self, queue: NamedQueue) -> None:
         """See `QueueWatcher`."""
         self.light_queues.remove(queue)
-        self.publisher.queue_removed(queue)
+        for publisher in self._publishers:
+            publisher.queue_removed(queue)
 
     def publish(self, queue: NamedQueue, message: Message, user: str = "") -> Confirmation:
         """See `Publishing.publish`."""
@@ -181,7 +222,7 @@ class BrokerRelay:
     @property
     def pending_bytes(self) -> int:
         """See `Publishing.pending_bytes`."""
-        return self.publisher.pending_bytes + self._delayed.pending_bytes
+        return sum(publisher.pending_bytes for publisher in self._publishers) + self._delayed.pending_bytes
 
     def is_congested(self, queue: NamedQueue) -> bool:
         """See `Publishing.is_congested`."""
@@ -256,6 +297,54 @@ class BrokerRelay:
         self._require_here(queue)
         return self.light_queues.purge(queue)
 
+    @property
+    def has_transactions(self) -> bool:
+        """See `Relay.has_transactions`."""
+        return self._metadata.image.feature_level >= FEATURE_LEVEL_MAX
+
+    async def begin(self, user: str, author: str) -> Transaction:
+        """See `Relay.begin`."""
+        try:
+            identity = await self._transactions.ids.begin()
+        except LogClusterError as error:
+            raise TransactionAborted(f"its coordinator is not available: {error.message}", hint=error.hint) from error
+        return RelayTransaction(self._transactions, identity, user=user, author=author)
+
+    def _open_publisher(self, transactional_id: str, epochs: Epochs) -> Publisher:
+        environment = self._environment
+        publisher = Publisher(
+            environment.carrier_for(transactional_id),
+            metadata=self._metadata,
+            pool=self._pools["unconfirmed_messages"],
+            epochs=epochs,
+            is_gone=self._is_gone,
+            clock=environment.clock,
+            turn_end=environment.turn_end,
+            scope=environment.scope,
+        )
+        self._publishers[publisher] = None
+        return publisher
+
+    def _close_publisher(self, publisher: Publisher) -> None:
+        del self._publishers[publisher]
+        publisher.close()
+
+    async def _notify(self, queue: NamedQueue, transaction: TransactionIdentity, outcome: Outcome) -> None:
+        if self._is_here(queue):
+            self.light_queues.end_transaction(transaction, outcome)
+            return
+        request = pb.EndLightTransactionRequest(
+            transaction=transaction_to_message(transaction), outcome=OUTCOME_TO_MESSAGE[outcome]
+        )
+        await self._peers.call(
+            partial(self._find_owner, queue),
+            local=None,
+            remote=partial(_end_remotely, request),
+            policy=COUNT_POLICY,
+            timeout_ms=NOTIFY_TIMEOUT_MS,
+            is_retriable=lambda error: error.retriable and not self._is_gone(queue),
+        )
+
     def open_reply_queue(self, virtual_host: str, user: str = "") -> NamedQueue:
         """See `Relay.open_reply_queue`."""
         queue = reply_queue(virtual_host, reply_name(self._broker_id, self._incarnation_id, self._entropy.random_id()))
@@ -324,6 +413,11 @@ class BrokerRelay:
         if broker is None:
             raise not_found(queue.virtual_host, queue.name)
         return broker
+
+
+async def _end_remotely(request: pb.EndLightTransactionRequest, channel: grpc.aio.Channel, timeout_ms: int) -> None:
+    stub: light_queues_pb2_grpc.LightQueueServiceAsyncStub = light_queues_pb2_grpc.LightQueueServiceStub(channel)
+    await stub.EndLightTransaction(request, timeout=timeout_ms / 1000)
 
 
 async def _count_remotely(

@@ -6,14 +6,14 @@ Exchanges and queues share one namespace of permissions, as in RabbitMQ: the top
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
 from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.metadata.pauses import PauseDetector, late_request
-from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOptions, Fetcher, Receiver, Relay
+from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOptions, Fetcher, Receiver, Relay, Transaction
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import AuditRecord, audited, log_change, log_failed_change
 from logcluster.broker.requests.quotas import Quotas
@@ -402,6 +402,19 @@ class RoutingSession:
         if queue.options.message_ttl_ms == 0 and is_holding(queue.name):  # the first test is faster
             return self._relay.delay(queue, message, self.caller.principal, self._access.author_of(self.caller))
         return self._relay.publish(queue, message, self.caller.principal)
+
+    @property
+    def has_transactions(self) -> bool:
+        """Whether `begin` can be used."""
+        return self._relay.has_transactions
+
+    async def begin(self, queues: Iterable[NamedQueue]) -> Transaction:
+        """Begin a transaction that publishes to queues that `route` returned."""
+        storage = self._environment.storage
+        for queue in queues if storage.is_closing else ():
+            if queue.owner is None:
+                storage.check(queue.topic)
+        return await self._relay.begin(self.caller.principal, self._access.author_of(self.caller))
 
     def is_deleted(self, queue: NamedQueue) -> bool:
         """Whether a durable queue that `route` returned has been deleted since."""

@@ -81,6 +81,8 @@ class LightQueue(Generic[Key]):
         self._next_offset = 0
         self._waiting_since_ms: int | None = None
         self._ready_body_bytes = 0
+        self._pending_count = self._pending_body_bytes = 0
+        """Of the messages that wait for the end of their transaction."""
         self._message_count = 0
         self._memory_bytes = 0
         self.ready_count = 0
@@ -92,7 +94,7 @@ class LightQueue(Generic[Key]):
     def counts(self) -> QueueCounts:
         return QueueCounts(
             ready_count=self.ready_count,
-            unacknowledged_count=self._message_count - self.ready_count,
+            unacknowledged_count=self._message_count - self.ready_count - self._pending_count,
             consumer_count=len(self.consumers),
         )
 
@@ -118,24 +120,60 @@ class LightQueue(Generic[Key]):
                 self.deal(now_ms)
             self.expire(now_ms)
         options = self._options
-        if options.overflow != "drop-head" and self._exceeds(len(messages), sum(len(m.value) for m in messages)):
+        if options.overflow != "drop-head" and self._lacks_room(messages):
             if options.overflow == "reject-publish-dlx" and options.dead_letter_exchange is not None:
                 self.letters.extend((message, "maxlen") for message in messages)
-            raise QueueFull("the queue has reached its length limit", limit=LENGTH_LIMIT)
+            raise _full()
         sizes = [memory_of(message) for message in messages]
         self._reserve(messages, sizes, now_ms)
         for message, memory_bytes in zip(messages, sizes, strict=True):
             self._memory.add(self.user, message, memory_bytes)
-            entry = self._new_entry(message, memory_bytes, max(now_ms, stamp_ms))
-            if self.consumers.starved and not self.ready_count:
-                for key in self.consumers.awaited():
-                    self.consumers.advance(key, 1)
-            if self.consumers.credit and not self.ready_count:
-                # A message that does not have to wait neither expires nor counts towards a length limit.
-                self._hand_out([entry])
-            else:
-                self._make_ready(entry).fresh.append(entry)
-                self._drop_excess()
+            self._enqueue(self._new_entry(message, memory_bytes, max(now_ms, stamp_ms)))
+
+    def prepare(self, messages: Sequence[Message], now_ms: int) -> None:
+        """Set room aside for messages of a transaction, until `commit` or `abort`. Raises as `publish` does."""
+        self.deal(now_ms)
+        self.expire(now_ms)
+        awaited_count = 0 if self.ready_count else self.consumers.room
+        is_awaited = self._pending_count + len(messages) <= awaited_count
+        if self._options.overflow != "drop-head" and not is_awaited and self._lacks_room(messages):
+            raise _full()
+        sizes = [memory_of(message) for message in messages]
+        self._reserve(messages, sizes, now_ms)
+        for message, memory_bytes in zip(messages, sizes, strict=True):
+            self._memory.add(self.user, message, memory_bytes)
+        self._count_pending(messages, 1)
+
+    def commit(self, messages: Sequence[Message], stamp_ms: int) -> None:
+        """Append prepared messages."""
+        self._count_pending(messages, -1)
+        for message in messages:
+            self._enqueue(self._new_entry(message, memory_of(message), stamp_ms))
+
+    def abort(self, messages: Sequence[Message]) -> None:
+        """Discard prepared messages."""
+        self._count_pending(messages, -1)
+        for message in messages:
+            self._end(_Entry(message, -1, memory_of(message)), None)
+
+    def _count_pending(self, messages: Sequence[Message], sign: int) -> None:
+        self._pending_count += sign * len(messages)
+        self._pending_body_bytes += sign * sum(len(message.value) for message in messages)
+
+    def _lacks_room(self, messages: Sequence[Message]) -> bool:
+        body_bytes = sum(len(message.value) for message in messages)
+        return self._exceeds(self._pending_count + len(messages), self._pending_body_bytes + body_bytes)
+
+    def _enqueue(self, entry: _Entry) -> None:
+        if self.consumers.starved and not self.ready_count:
+            for key in self.consumers.awaited():
+                self.consumers.advance(key, 1)
+        if self.consumers.credit and not self.ready_count:
+            # A message that does not have to wait neither expires nor counts towards a length limit.
+            self._hand_out([entry])
+        else:
+            self._make_ready(entry).fresh.append(entry)
+            self._drop_excess()
 
     def set_options(self, options: QueueOptions) -> None:
         """Apply new limits. The queued messages keep their expiry times."""
@@ -344,6 +382,10 @@ class LightQueue(Generic[Key]):
         self._memory.remove(self.user, entry.message, entry.memory_bytes)
         if reason is not None and self._options.dead_letter_exchange is not None:
             self.letters.append((entry.message, reason))
+
+
+def _full() -> QueueFull:
+    return QueueFull("the queue has reached its length limit", limit=LENGTH_LIMIT)
 
 
 def _is_expired(entry: _Entry, now_ms: int) -> bool:

@@ -59,10 +59,12 @@ class Identities:
 
     Args:
         only: the one identity to give instead.
+        is_transactional: that identity belongs to a transaction.
     """
 
-    def __init__(self, only: Identity | None = None) -> None:
+    def __init__(self, only: Identity | None = None, *, is_transactional: bool = False) -> None:
         self.only = self._next = only
+        self.is_transactional = is_transactional
 
     def set_producer_id(self, producer_id: int) -> None:
         """Continue with an unused producer ID."""
@@ -220,7 +222,12 @@ class Outbox(Generic[Ticket]):
                 self._next_sequence = advance_sequence(self._next_sequence, batch.builder.record_count)
             batch.attempt = Attempt(batch, not index)
             self._in_flight_count += 1
-            data = batch.builder.build(producer_id=producer_id, producer_epoch=epoch, base_sequence=batch.base_sequence)
+            data = batch.builder.build(
+                producer_id=producer_id,
+                producer_epoch=epoch,
+                base_sequence=batch.base_sequence,
+                is_transactional=self._identities.is_transactional,
+            )
             attempts.append((batch.attempt, data))
         return attempts
 

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from logcluster.broker.relay.consuming.messages import Event, Operation, encode_batches
 from logcluster.broker.relay.consuming.stock import ACCEPT, FAIL, GIVE_BACK, REJECT, RETURN, Stock, Taken
 from logcluster.broker.relay.consuming.subscribers import Holding, Subscriber
 from logcluster.core.relay.consumers import QueueConsumers
-from logcluster.model.errors import QueueInExclusiveUse
+from logcluster.model.errors import InvalidRecordState, LogClusterError, QueueInExclusiveUse
 from logcluster.model.probes import probe
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb
 from logcluster.wire.status import error_detail
+from logcluster.wire.transaction_identity import transaction_from_message
 
 ADVANCE_COUNT_MAX: Final = 1_000
 EVEN_ROUND_COUNT_MIN: Final = 4
@@ -144,6 +145,18 @@ class Dispatch:
         }
         outcome = self._outcomes[operation.kind]
         await self.stock.settle(counts, RETURN if outcome is FAIL and not self.stock.has_delivery_limit else outcome)
+
+    async def accept(
+        self, holding: Holding | None, operation: Operation, answer: Callable[[LogClusterError | None], None]
+    ) -> None:
+        """Accept deliveries in a transaction. The answer comes later, so that the queue need not wait for it."""
+        transaction = transaction_from_message(operation.transaction)
+        counts = dict(zip(operation.offsets, operation.delivery_counts, strict=True))
+        is_held = holding is not None and counts.items() <= holding.held.items()
+        if is_held or transaction in self.stock.core.transactions:  # a former leader may have accepted them
+            await self.stock.accept(counts, transaction, answer)
+        else:
+            answer(InvalidRecordState("an acknowledged message has been requeued", hint=""))
 
     async def close(self, holding: Holding, *, is_seen: bool) -> None:
         """Remove a holder, and return its messages. The loss of its broker does not count against a delivery limit."""

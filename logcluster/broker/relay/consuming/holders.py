@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from logcluster.broker.relay.consuming.messages import Operation
 from logcluster.broker.relay.ports import ConsumerOptions, Outcome, Receiver
 from logcluster.model.errors import InvalidRequest, LogClusterError, QueueNotFound
 from logcluster.model.routing.messages import Delivered
+from logcluster.model.transactions import TransactionIdentity
+from logcluster.wire.transaction_identity import transaction_to_message
 
 if TYPE_CHECKING:
     from logcluster.broker.relay.consuming.attachment import Attachment, Request
@@ -54,6 +57,18 @@ class DurableHolder:
     def settle(self, deliveries: Sequence[Delivered], outcome: Outcome) -> None:
         """See `Holder.settle`."""
         self._settle(deliveries, _KINDS[outcome])
+
+    async def accept(self, deliveries: Sequence[Delivered], transaction: TransactionIdentity) -> None:
+        """See `Holder.accept`."""
+        operation = Operation(
+            kind=Operation.KIND_ACCEPT,
+            holder_id=self.id,
+            offsets=[delivered.offset for delivered in deliveries],
+            delivery_counts=[delivered.delivery_count for delivered in deliveries],
+            transaction=transaction_to_message(transaction),
+        )
+        with suppress(QueueNotFound):
+            await self._attachment.call(self._attachment.request(operation))
 
     def give_back(self, deliveries: Sequence[Delivered]) -> None:
         """See `Holder.give_back`."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from logcluster.broker.relay.consuming.dispatch import Dispatch
@@ -367,6 +368,9 @@ class ServedQueue:
                 dispatch.stock.require_scan()
         elif kind == Operation.KIND_DETACH:
             self._on_detached(subscriber)
+        elif kind == Operation.KIND_ACCEPT:
+            dispatch = await self._open()
+            await dispatch.accept(holding, operation, partial(_send_result, subscriber, operation.sequence))
         elif kind in _NEED_AN_ANSWER:
             if dispatch is not None:
                 await self._catch_up(dispatch)
@@ -410,7 +414,7 @@ class ServedQueue:
         except LogClusterError as error:
             if self._leadership.is_over or isinstance(error, NotLeaderOrFollower):
                 raise
-            subscriber.send(Event.KIND_RESULT, sequence=sequence, error=error_detail(error))
+            _send_result(subscriber, sequence, error)
 
     def _consume(self, dispatch: Dispatch, subscriber: Subscriber, operation: Operation) -> None:
         holding = subscriber.holding(operation.holder_id)
@@ -519,3 +523,7 @@ class ServedQueue:
         """See `Users`."""
         is_attaching = any(holder.is_consumer for _, operation in self._attaching for holder in operation.holders)
         return is_attaching or any(one is not None and one.kind == Operation.KIND_CONSUME for _, one in self._inbox)
+
+
+def _send_result(subscriber: Subscriber, sequence: int, error: LogClusterError | None) -> None:
+    subscriber.send(Event.KIND_RESULT, sequence=sequence, error=error and error_detail(error))

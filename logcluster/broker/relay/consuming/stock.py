@@ -13,14 +13,16 @@ from logcluster.broker.queues.window import Portion
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.catalog.queue_topics import DELIVERY_COUNT_MAX
-from logcluster.core.queues.deliveries import Settlement, by_delivery_count
+from logcluster.core.queues.deliveries import Refusal, Settlement, by_delivery_count
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.caller import NODE_USER, Caller
-from logcluster.model.errors import LogClusterError, NotLeaderOrFollower
+from logcluster.model.errors import InvalidRecordState, LogClusterError, NotLeaderOrFollower
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB
 from logcluster.model.probes import probe
+from logcluster.model.transactions import TransactionIdentity
 
 LOAD_TIMEOUT_MS: Final = 30_000
+JOIN_TIMEOUT_MS: Final = 3_000
 READER_WAIT_MS: Final = 500
 ROUND_COUNT_MAX: Final = 1_000
 FIRST_ROUND_COUNT: Final = 16
@@ -273,6 +275,30 @@ class Stock:
         ]
         self._driver.settle_now(self._session_id, settlements)
         self._environment.turns.spend(len(counts) * (1 if outcome is ACCEPT else 10))
+
+    async def accept(
+        self,
+        counts: Mapping[int, int],
+        transaction: TransactionIdentity,
+        answer: Callable[[LogClusterError | None], None],
+    ) -> None:
+        """Accept deliveries when a transaction commits. `answer` is called when that is stored, or has failed."""
+        if self.core.priorities is not None:
+            await self._scan_past(sorted(counts))
+        elif max(counts) >= self.core.read_offset:
+            await self._read_past(max(counts))
+
+        def notify(refused: Sequence[Refusal], error: LogClusterError | None) -> None:
+            if refused:
+                error = InvalidRecordState(f"a message cannot be acknowledged: {refused[0].reason}", hint="")
+            answer(error)
+
+        settlements = [Settlement(offsets, count, "accept") for count, offsets in _by_count(counts).items()]
+        accepting = self._environment.queues.transactions.accept(
+            self._driver, self._session_id, settlements, transaction, notify, timeout_ms=JOIN_TIMEOUT_MS
+        )
+        self._environment.scope.spawn(accepting, name="accept")
+        self._environment.turns.spend(10 * len(counts))
 
     def claim(self, offsets: Sequence[int], delivery_count: int) -> list[int]:
         """Lock records again that an earlier leader delivered. Return those that were still available."""

@@ -16,7 +16,8 @@ from logcluster.model.routing.messages import Delivered
 from logcluster.sim.workload.routing.topology import PURGED, ROUTES
 
 ANOMALIES: Final = {
-    "routing-lost": "a confirmed message is settled or dead-lettered, unless it was purged or its queue was deleted",
+    "routing-lost": "a confirmed message is settled or dead-lettered, unless it was purged or its queue was deleted; "
+    "a transaction that has any effect counts as confirmed, and any other acknowledges nothing",
     "routing-stray": "a queue delivers only what was published to it, and nothing of an earlier queue of that name",
     "routing-refused-stored": "a message that was refused with a definite error is never delivered",
     "routing-stored-twice": "a queue stores a message once",
@@ -68,9 +69,24 @@ class Copy:
     is_finished: bool = False
     acknowledged: Stamp | None = None
     is_dead_lettered: bool = False
+    transaction: Transaction | None = None
 
     def __str__(self) -> str:
         return f"message {self.number} in queue {self.queue.name} (id {self.queue.id}, offset {self.offset})"
+
+
+class Transaction(NamedTuple):
+    """What one commit publishes and acknowledges."""
+
+    published: list[Copy]
+    acknowledged: list[Copy]
+
+    def committed(self) -> None:
+        """The commit has succeeded, or one of its messages has been seen. All of it must then take effect."""
+        for copy in self.published:
+            copy.is_confirmed = True
+        for copy in self.acknowledged:
+            copy.is_finished = True
 
 
 class Book:
@@ -157,6 +173,8 @@ class Book:
         copy = self.copies.get(queue_id, {}).get(number)
         if copy is None:
             self.report("routing-stray", f"queue {name} (id {queue_id}) had message {number}")
+        elif copy.transaction is not None:
+            copy.transaction.committed()
         return copy
 
     def missing(self, queue: NamedQueue) -> list[Copy]:

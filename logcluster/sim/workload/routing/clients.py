@@ -87,6 +87,17 @@ async def fetch(connection: Connection) -> None:
         await _settle_some(connection, inbox, (5, 2, 1))
 
 
+async def transact(connection: Connection) -> None:
+    """Acknowledge and publish in transactions. One message always goes to a queue that delivers all of its own."""
+    rng = connection.rng
+    inbox, fetcher = await connection.fetch(rng.choice(CONSUMED))
+    for _ in _rounds(connection) if connection.session.has_transactions else ():
+        for _ in range(rng.randint(0, 3)):
+            await inbox.get(fetcher)
+        await connection.commit([("", "plain"), *rng.choices(list(ROUTES), k=rng.randint(0, 3))], inbox)
+        await connection.sleep(400)
+
+
 async def purge(connection: Connection) -> None:
     """Purge a queue now and then, and count another."""
     book = connection.shared.book

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
@@ -16,12 +16,12 @@ from logcluster.core.amqp.messages import Publication
 from logcluster.core.amqp.properties import PRIORITY, join_properties
 from logcluster.model.errors import LogClusterError
 from logcluster.model.routing.entries import NamedQueue
-from logcluster.model.routing.messages import Delivered
+from logcluster.model.routing.messages import Delivered, Message
 from logcluster.node.catalog import CatalogComponent
 from logcluster.sim.process import Process
 from logcluster.sim.simulated_node import SimulatedNode
 from logcluster.sim.workload.ledger import Ledger
-from logcluster.sim.workload.routing.book import Book, Copy, Route, Stamp
+from logcluster.sim.workload.routing.book import Book, Copy, Route, Stamp, Transaction
 from logcluster.sim.workload.routing.topology import DEAD, PRIORITY_MAX
 from logcluster.sim.world import World
 
@@ -67,7 +67,40 @@ class Connection:
     async def publish(self, routes: Sequence[Route]) -> list[Confirmation]:
         """Publish one message on each route, all in one turn."""
         await self.catalog.ready()
-        book, confirmations = self.shared.book, []
+        confirmations = []
+        for copy, message in self._route(routes, publisher=self.process.number):
+            confirmation = self.session.publish(copy.queue, message)
+            confirmation.add_done_callback(partial(self._confirmed, copy))
+            confirmations.append(confirmation)
+        return confirmations
+
+    async def commit(self, routes: Sequence[Route], inbox: Inbox) -> None:
+        """In one transaction, publish one message on each route, and acknowledge all that an inbox holds."""
+        await self.catalog.ready()
+        book = self.shared.book
+        copies = list(self._route(routes, publisher=-next(book.numbers)))
+        # An exclusive queue may learn the outcome later than the others, and its owner does not wait.
+        durable = [copy for copy, _ in copies if copy.queue.owner is None]
+        entry = Transaction(durable, [held.copy for held in inbox.held if held.copy is not None])
+        for copy, _ in copies:
+            copy.transaction = entry
+        try:
+            async with await self.session.begin(copy.queue for copy, _ in copies) as transaction:
+                for copy, message in copies:
+                    await transaction.publish(copy.queue, message)
+                await transaction.commit({inbox.holder: [held.delivered for held in inbox.held]} if inbox.held else {})
+        except LogClusterError as error:
+            self.shared.ledger.count("routing.commit", type(error).__name__)
+            for copy, _ in copies if error.definite else ():
+                copy.refusal, copy.transaction = error, None
+            raise
+        self.shared.ledger.count("routing.commit", "ok")
+        entry.committed()
+        inbox.acknowledge_all()
+        await inbox.flush()
+
+    def _route(self, routes: Sequence[Route], *, publisher: int) -> Iterator[tuple[Copy, Message]]:
+        book = self.shared.book
         for route in routes:
             number, priority = next(book.numbers), self.rng.randint(0, PRIORITY_MAX + 1)
             body = str(number).encode().ljust(self.rng.choice(BODY_SIZES))
@@ -76,11 +109,7 @@ class Connection:
             queues = self.session.route(route[0], publication.routing_keys, publication.headers)
             book.routed(route, queues, self.broker_id)
             for queue in queues:
-                copy = book.published(queue, number, publisher=self.process.number, priority=priority)
-                confirmation = self.session.publish(queue, publication.message)
-                confirmation.add_done_callback(partial(self._confirmed, copy))
-                confirmations.append(confirmation)
-        return confirmations
+                yield book.published(queue, number, publisher=publisher, priority=priority), publication.message
 
     def _confirmed(self, copy: Copy, confirmation: Confirmation) -> None:
         error = confirmation.result()

@@ -78,7 +78,7 @@ class RoutingWorkload:
         works: list[Work] = [*[clients.publish] * rng.randint(1, 2), *[clients.consume] * rng.randint(2, 3)]
         optional = (clients.fetch, clients.purge, clients.rebind, clients.redeclare, clients.subscribe)
         works += [work for work in optional if rng.random() < 0.7]
-        works += [clients.stay, self._delayed.delay, clients.govern]
+        works += [clients.stay, self._delayed.delay, clients.govern, clients.transact]
         for number, work in enumerate(works):
             name = f"routing-{work.__name__}-{number}"
             self._clients[name] = self._world.driver.spawn(self._keep_connecting(name, work), name=name)

@@ -14,35 +14,36 @@ _sym_db = _symbol_database.Default()
 
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as logcluster_dot_v1_dot_errors__pb2
 from logcluster.wire.gen.logcluster.v1 import routing_pb2 as logcluster_dot_v1_dot_routing__pb2
+from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as logcluster_dot_v1_dot_transactions__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&logcluster/internal/v1/consuming.proto\x12\x16logcluster.internal.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1blogcluster/v1/routing.proto\"s\n\x0bLinkRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x39\n\noperations\x18\x03 \x03(\x0b\x32%.logcluster.internal.v1.LinkOperation\"A\n\x0cLinkResponse\x12\x31\n\x06\x65vents\x18\x01 \x03(\x0b\x32!.logcluster.internal.v1.LinkEvent\"\x8c\x06\n\rLinkOperation\x12\x38\n\x04kind\x18\x01 \x01(\x0e\x32*.logcluster.internal.v1.LinkOperation.Kind\x12\x0e\n\x06handle\x18\x02 \x01(\x03\x12\x10\n\x08sequence\x18\x03 \x01(\x03\x12\x11\n\tholder_id\x18\x04 \x01(\x03\x12\x0f\n\x07offsets\x18\x05 \x03(\x03\x12\x17\n\x0f\x64\x65livery_counts\x18\x06 \x03(\x05\x12\r\n\x05limit\x18\x07 \x01(\x03\x12\x14\n\x0cis_exclusive\x18\x08 \x01(\x08\x12\x10\n\x08priority\x18\t \x01(\x12\x12\x0e\n\x06is_use\x18\n \x01(\x08\x12\x10\n\x08topic_id\x18\x0b \x01(\x0c\x12\x14\n\x0cleader_epoch\x18\x0c \x01(\x05\x12\x37\n\x07holders\x18\r \x03(\x0b\x32&.logcluster.internal.v1.AttachedHolder\x12\x11\n\tis_forced\x18\x0e \x01(\x08\x12\x16\n\x0e\x63ounts_letters\x18\x0f \x01(\x08\x12\x16\n\x0e\x63hecks_brokers\x18\x10 \x01(\x08\x12\x10\n\x08if_empty\x18\x11 \x01(\x08\x12\x11\n\tif_unused\x18\x12 \x01(\x08\x12\x0f\n\x07reserve\x18\x13 \x01(\x05\x12\x12\n\nis_blocked\x18\x14 \x01(\x08\x12\x15\n\rconnection_id\x18\x15 \x01(\x03\"\x95\x02\n\x04Kind\x12\x14\n\x10KIND_UNSPECIFIED\x10\x00\x12\r\n\tKIND_PING\x10\x01\x12\x0f\n\x0bKIND_ATTACH\x10\x02\x12\x0f\n\x0bKIND_DETACH\x10\x03\x12\x0f\n\x0bKIND_CREDIT\x10\x04\x12\x10\n\x0cKIND_CONSUME\x10\x05\x12\x0f\n\x0bKIND_CANCEL\x10\x06\x12\x0e\n\nKIND_CLOSE\x10\x07\x12\x0c\n\x08KIND_GET\x10\x08\x12\x0e\n\nKIND_COUNT\x10\t\x12\x0e\n\nKIND_PURGE\x10\n\x12\x0c\n\x08KIND_ACK\x10\x0b\x12\x10\n\x0cKIND_REQUEUE\x10\x0c\x12\x0f\n\x0bKIND_REJECT\x10\r\x12\x12\n\x0eKIND_GIVE_BACK\x10\x0e\x12\x0f\n\x0bKIND_DELETE\x10\x0f\"\xb4\x01\n\x0e\x41ttachedHolder\x12\x11\n\tholder_id\x18\x01 \x01(\x03\x12\x13\n\x0bis_consumer\x18\x02 \x01(\x08\x12\x14\n\x0cis_exclusive\x18\x03 \x01(\x08\x12\x10\n\x08priority\x18\x04 \x01(\x12\x12\x11\n\tis_active\x18\x05 \x01(\x08\x12\x0f\n\x07offsets\x18\x06 \x03(\x03\x12\x17\n\x0f\x64\x65livery_counts\x18\x07 \x03(\x05\x12\x15\n\rconnection_id\x18\x08 \x01(\x03\"\xe2\x04\n\tLinkEvent\x12\x34\n\x04kind\x18\x01 \x01(\x0e\x32&.logcluster.internal.v1.LinkEvent.Kind\x12\x0e\n\x06handle\x18\x02 \x01(\x03\x12\x10\n\x08sequence\x18\x03 \x01(\x03\x12\x11\n\tholder_id\x18\x04 \x01(\x03\x12)\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12\x13\n\x0bready_count\x18\x06 \x01(\x03\x12\x1c\n\x14unacknowledged_count\x18\x07 \x01(\x03\x12\x16\n\x0e\x63onsumer_count\x18\x08 \x01(\x05\x12\x0f\n\x07\x62\x61tches\x18\t \x03(\x0c\x12+\n\x05hands\x18\n \x03(\x0b\x32\x1c.logcluster.internal.v1.Hand\x12\x17\n\x0f\x64oubtful_offset\x18\x0b \x01(\x03\x12\x1a\n\x12last_stable_offset\x18\x0c \x01(\x03\x12\x16\n\x0ehigh_watermark\x18\r \x01(\x03\x12\x14\n\x0cletter_count\x18\x0e \x01(\x03\x12\x1a\n\x12may_have_consumers\x18\x0f \x01(\x08\x12*\n\x06totals\x18\x10 \x01(\x0b\x32\x1a.logcluster.v1.QueueTotals\"\x8a\x01\n\x04Kind\x12\x14\n\x10KIND_UNSPECIFIED\x10\x00\x12\r\n\tKIND_PONG\x10\x01\x12\x0f\n\x0bKIND_RESULT\x10\x02\x12\x11\n\rKIND_DELIVERY\x10\x03\x12\x12\n\x0eKIND_ACTIVATED\x10\x04\x12\x12\n\x0eKIND_CANCELLED\x10\x05\x12\x11\n\rKIND_DETACHED\x10\x06\"C\n\x04Hand\x12\x11\n\tholder_id\x18\x01 \x01(\x03\x12\x0f\n\x07offsets\x18\x02 \x03(\x03\x12\x17\n\x0f\x64\x65livery_counts\x18\x03 \x03(\x05\"E\n\x17\x41waitAttachmentsRequest\x12\x11\n\tleader_id\x18\x01 \x01(\x05\x12\x17\n\x0fmetadata_offset\x18\x02 \x01(\x03\"\x1a\n\x18\x41waitAttachmentsResponse2\xde\x01\n\x0e\x43onsumeService\x12U\n\x04Link\x12#.logcluster.internal.v1.LinkRequest\x1a$.logcluster.internal.v1.LinkResponse(\x01\x30\x01\x12u\n\x10\x41waitAttachments\x12/.logcluster.internal.v1.AwaitAttachmentsRequest\x1a\x30.logcluster.internal.v1.AwaitAttachmentsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&logcluster/internal/v1/consuming.proto\x12\x16logcluster.internal.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1blogcluster/v1/routing.proto\x1a logcluster/v1/transactions.proto\"s\n\x0bLinkRequest\x12\x11\n\tbroker_id\x18\x01 \x01(\x05\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x39\n\noperations\x18\x03 \x03(\x0b\x32%.logcluster.internal.v1.LinkOperation\"A\n\x0cLinkResponse\x12\x31\n\x06\x65vents\x18\x01 \x03(\x0b\x32!.logcluster.internal.v1.LinkEvent\"\xd6\x06\n\rLinkOperation\x12\x38\n\x04kind\x18\x01 \x01(\x0e\x32*.logcluster.internal.v1.LinkOperation.Kind\x12\x0e\n\x06handle\x18\x02 \x01(\x03\x12\x10\n\x08sequence\x18\x03 \x01(\x03\x12\x11\n\tholder_id\x18\x04 \x01(\x03\x12\x0f\n\x07offsets\x18\x05 \x03(\x03\x12\x17\n\x0f\x64\x65livery_counts\x18\x06 \x03(\x05\x12\r\n\x05limit\x18\x07 \x01(\x03\x12\x14\n\x0cis_exclusive\x18\x08 \x01(\x08\x12\x10\n\x08priority\x18\t \x01(\x12\x12\x0e\n\x06is_use\x18\n \x01(\x08\x12\x10\n\x08topic_id\x18\x0b \x01(\x0c\x12\x14\n\x0cleader_epoch\x18\x0c \x01(\x05\x12\x37\n\x07holders\x18\r \x03(\x0b\x32&.logcluster.internal.v1.AttachedHolder\x12\x11\n\tis_forced\x18\x0e \x01(\x08\x12\x16\n\x0e\x63ounts_letters\x18\x0f \x01(\x08\x12\x16\n\x0e\x63hecks_brokers\x18\x10 \x01(\x08\x12\x10\n\x08if_empty\x18\x11 \x01(\x08\x12\x11\n\tif_unused\x18\x12 \x01(\x08\x12\x0f\n\x07reserve\x18\x13 \x01(\x05\x12\x12\n\nis_blocked\x18\x14 \x01(\x08\x12\x15\n\rconnection_id\x18\x15 \x01(\x03\x12\x37\n\x0btransaction\x18\x16 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\"\xa6\x02\n\x04Kind\x12\x14\n\x10KIND_UNSPECIFIED\x10\x00\x12\r\n\tKIND_PING\x10\x01\x12\x0f\n\x0bKIND_ATTACH\x10\x02\x12\x0f\n\x0bKIND_DETACH\x10\x03\x12\x0f\n\x0bKIND_CREDIT\x10\x04\x12\x10\n\x0cKIND_CONSUME\x10\x05\x12\x0f\n\x0bKIND_CANCEL\x10\x06\x12\x0e\n\nKIND_CLOSE\x10\x07\x12\x0c\n\x08KIND_GET\x10\x08\x12\x0e\n\nKIND_COUNT\x10\t\x12\x0e\n\nKIND_PURGE\x10\n\x12\x0c\n\x08KIND_ACK\x10\x0b\x12\x10\n\x0cKIND_REQUEUE\x10\x0c\x12\x0f\n\x0bKIND_REJECT\x10\r\x12\x12\n\x0eKIND_GIVE_BACK\x10\x0e\x12\x0f\n\x0bKIND_DELETE\x10\x0f\x12\x0f\n\x0bKIND_ACCEPT\x10\x10\"\xb4\x01\n\x0e\x41ttachedHolder\x12\x11\n\tholder_id\x18\x01 \x01(\x03\x12\x13\n\x0bis_consumer\x18\x02 \x01(\x08\x12\x14\n\x0cis_exclusive\x18\x03 \x01(\x08\x12\x10\n\x08priority\x18\x04 \x01(\x12\x12\x11\n\tis_active\x18\x05 \x01(\x08\x12\x0f\n\x07offsets\x18\x06 \x03(\x03\x12\x17\n\x0f\x64\x65livery_counts\x18\x07 \x03(\x05\x12\x15\n\rconnection_id\x18\x08 \x01(\x03\"\xe2\x04\n\tLinkEvent\x12\x34\n\x04kind\x18\x01 \x01(\x0e\x32&.logcluster.internal.v1.LinkEvent.Kind\x12\x0e\n\x06handle\x18\x02 \x01(\x03\x12\x10\n\x08sequence\x18\x03 \x01(\x03\x12\x11\n\tholder_id\x18\x04 \x01(\x03\x12)\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12\x13\n\x0bready_count\x18\x06 \x01(\x03\x12\x1c\n\x14unacknowledged_count\x18\x07 \x01(\x03\x12\x16\n\x0e\x63onsumer_count\x18\x08 \x01(\x05\x12\x0f\n\x07\x62\x61tches\x18\t \x03(\x0c\x12+\n\x05hands\x18\n \x03(\x0b\x32\x1c.logcluster.internal.v1.Hand\x12\x17\n\x0f\x64oubtful_offset\x18\x0b \x01(\x03\x12\x1a\n\x12last_stable_offset\x18\x0c \x01(\x03\x12\x16\n\x0ehigh_watermark\x18\r \x01(\x03\x12\x14\n\x0cletter_count\x18\x0e \x01(\x03\x12\x1a\n\x12may_have_consumers\x18\x0f \x01(\x08\x12*\n\x06totals\x18\x10 \x01(\x0b\x32\x1a.logcluster.v1.QueueTotals\"\x8a\x01\n\x04Kind\x12\x14\n\x10KIND_UNSPECIFIED\x10\x00\x12\r\n\tKIND_PONG\x10\x01\x12\x0f\n\x0bKIND_RESULT\x10\x02\x12\x11\n\rKIND_DELIVERY\x10\x03\x12\x12\n\x0eKIND_ACTIVATED\x10\x04\x12\x12\n\x0eKIND_CANCELLED\x10\x05\x12\x11\n\rKIND_DETACHED\x10\x06\"C\n\x04Hand\x12\x11\n\tholder_id\x18\x01 \x01(\x03\x12\x0f\n\x07offsets\x18\x02 \x03(\x03\x12\x17\n\x0f\x64\x65livery_counts\x18\x03 \x03(\x05\"E\n\x17\x41waitAttachmentsRequest\x12\x11\n\tleader_id\x18\x01 \x01(\x05\x12\x17\n\x0fmetadata_offset\x18\x02 \x01(\x03\"\x1a\n\x18\x41waitAttachmentsResponse2\xde\x01\n\x0e\x43onsumeService\x12U\n\x04Link\x12#.logcluster.internal.v1.LinkRequest\x1a$.logcluster.internal.v1.LinkResponse(\x01\x30\x01\x12u\n\x10\x41waitAttachments\x12/.logcluster.internal.v1.AwaitAttachmentsRequest\x1a\x30.logcluster.internal.v1.AwaitAttachmentsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.consuming_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_LINKREQUEST']._serialized_start=123
-  _globals['_LINKREQUEST']._serialized_end=238
-  _globals['_LINKRESPONSE']._serialized_start=240
-  _globals['_LINKRESPONSE']._serialized_end=305
-  _globals['_LINKOPERATION']._serialized_start=308
-  _globals['_LINKOPERATION']._serialized_end=1088
-  _globals['_LINKOPERATION_KIND']._serialized_start=811
-  _globals['_LINKOPERATION_KIND']._serialized_end=1088
-  _globals['_ATTACHEDHOLDER']._serialized_start=1091
-  _globals['_ATTACHEDHOLDER']._serialized_end=1271
-  _globals['_LINKEVENT']._serialized_start=1274
-  _globals['_LINKEVENT']._serialized_end=1884
-  _globals['_LINKEVENT_KIND']._serialized_start=1746
-  _globals['_LINKEVENT_KIND']._serialized_end=1884
-  _globals['_HAND']._serialized_start=1886
-  _globals['_HAND']._serialized_end=1953
-  _globals['_AWAITATTACHMENTSREQUEST']._serialized_start=1955
-  _globals['_AWAITATTACHMENTSREQUEST']._serialized_end=2024
-  _globals['_AWAITATTACHMENTSRESPONSE']._serialized_start=2026
-  _globals['_AWAITATTACHMENTSRESPONSE']._serialized_end=2052
-  _globals['_CONSUMESERVICE']._serialized_start=2055
-  _globals['_CONSUMESERVICE']._serialized_end=2277
+  _globals['_LINKREQUEST']._serialized_start=157
+  _globals['_LINKREQUEST']._serialized_end=272
+  _globals['_LINKRESPONSE']._serialized_start=274
+  _globals['_LINKRESPONSE']._serialized_end=339
+  _globals['_LINKOPERATION']._serialized_start=342
+  _globals['_LINKOPERATION']._serialized_end=1196
+  _globals['_LINKOPERATION_KIND']._serialized_start=902
+  _globals['_LINKOPERATION_KIND']._serialized_end=1196
+  _globals['_ATTACHEDHOLDER']._serialized_start=1199
+  _globals['_ATTACHEDHOLDER']._serialized_end=1379
+  _globals['_LINKEVENT']._serialized_start=1382
+  _globals['_LINKEVENT']._serialized_end=1992
+  _globals['_LINKEVENT_KIND']._serialized_start=1854
+  _globals['_LINKEVENT_KIND']._serialized_end=1992
+  _globals['_HAND']._serialized_start=1994
+  _globals['_HAND']._serialized_end=2061
+  _globals['_AWAITATTACHMENTSREQUEST']._serialized_start=2063
+  _globals['_AWAITATTACHMENTSREQUEST']._serialized_end=2132
+  _globals['_AWAITATTACHMENTSRESPONSE']._serialized_start=2134
+  _globals['_AWAITATTACHMENTSRESPONSE']._serialized_end=2160
+  _globals['_CONSUMESERVICE']._serialized_start=2163
+  _globals['_CONSUMESERVICE']._serialized_end=2385
 # @@protoc_insertion_point(module_scope)

@@ -10,6 +10,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as _errors_pb2
 from logcluster.wire.gen.logcluster.v1 import routing_pb2 as _routing_pb2
+from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as _transactions_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -98,6 +99,8 @@ class LinkOperation(_message.Message):
         KIND_GIVE_BACK: LinkOperation._Kind.ValueType  # 14
         KIND_DELETE: LinkOperation._Kind.ValueType  # 15
         """Deletes the queue if it meets the conditions."""
+        KIND_ACCEPT: LinkOperation._Kind.ValueType  # 16
+        """Accepts deliveries in a transaction. The holder keeps them until it settles them."""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: LinkOperation.Kind.ValueType  # 0
@@ -120,6 +123,8 @@ class LinkOperation(_message.Message):
     KIND_GIVE_BACK: LinkOperation.Kind.ValueType  # 14
     KIND_DELETE: LinkOperation.Kind.ValueType  # 15
     """Deletes the queue if it meets the conditions."""
+    KIND_ACCEPT: LinkOperation.Kind.ValueType  # 16
+    """Accepts deliveries in a transaction. The holder keeps them until it settles them."""
 
     KIND_FIELD_NUMBER: _builtins.int
     HANDLE_FIELD_NUMBER: _builtins.int
@@ -142,6 +147,7 @@ class LinkOperation(_message.Message):
     RESERVE_FIELD_NUMBER: _builtins.int
     IS_BLOCKED_FIELD_NUMBER: _builtins.int
     CONNECTION_ID_FIELD_NUMBER: _builtins.int
+    TRANSACTION_FIELD_NUMBER: _builtins.int
     kind: Global___LinkOperation.Kind.ValueType
     handle: _builtins.int
     """Identifies an attachment. Each one has a higher handle than the caller's earlier ones."""
@@ -181,6 +187,10 @@ class LinkOperation(_message.Message):
     def delivery_counts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def holders(self) -> _containers.RepeatedCompositeFieldContainer[Global___AttachedHolder]: ...
+    @_builtins.property
+    def transaction(self) -> _transactions_pb2.TransactionIdentity:
+        """ACCEPT."""
+
     def __init__(
         self,
         *,
@@ -205,10 +215,11 @@ class LinkOperation(_message.Message):
         reserve: _builtins.int = ...,
         is_blocked: _builtins.bool = ...,
         connection_id: _builtins.int = ...,
+        transaction: _transactions_pb2.TransactionIdentity | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checks_brokers", b"checks_brokers", "connection_id", b"connection_id", "counts_letters", b"counts_letters", "delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "if_empty", b"if_empty", "if_unused", b"if_unused", "is_blocked", b"is_blocked", "is_exclusive", b"is_exclusive", "is_forced", b"is_forced", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "reserve", b"reserve", "sequence", b"sequence", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checks_brokers", b"checks_brokers", "connection_id", b"connection_id", "counts_letters", b"counts_letters", "delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "if_empty", b"if_empty", "if_unused", b"if_unused", "is_blocked", b"is_blocked", "is_exclusive", b"is_exclusive", "is_forced", b"is_forced", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "reserve", b"reserve", "sequence", b"sequence", "topic_id", b"topic_id", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

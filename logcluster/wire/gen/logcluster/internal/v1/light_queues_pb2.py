@@ -13,29 +13,34 @@ _sym_db = _symbol_database.Default()
 
 
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as logcluster_dot_v1_dot_errors__pb2
+from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as logcluster_dot_v1_dot_transactions__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)logcluster/internal/v1/light_queues.proto\x12\x16logcluster.internal.v1\x1a\x1alogcluster/v1/errors.proto\"@\n\x0eLightQueueName\x12\x14\n\x0cvirtual_host\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\n\n\x02id\x18\x03 \x01(\x03\"W\n\x0fLightQueueBatch\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.LightQueueName\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x0c\"W\n\x1bPublishToLightQueuesRequest\x12\x38\n\x07\x62\x61tches\x18\x01 \x03(\x0b\x32\'.logcluster.internal.v1.LightQueueBatch\":\n\rLightQueueAck\x12)\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"S\n\x1cPublishToLightQueuesResponse\x12\x33\n\x04\x61\x63ks\x18\x01 \x03(\x0b\x32%.logcluster.internal.v1.LightQueueAck\"_\n\x16\x43ountLightQueueRequest\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.LightQueueName\x12\x0e\n\x06is_use\x18\x02 \x01(\x08\"d\n\x17\x43ountLightQueueResponse\x12\x13\n\x0bready_count\x18\x01 \x01(\x03\x12\x1c\n\x14unacknowledged_count\x18\x02 \x01(\x03\x12\x16\n\x0e\x63onsumer_count\x18\x03 \x01(\x03\x32\x8b\x02\n\x11LightQueueService\x12\x81\x01\n\x14PublishToLightQueues\x12\x33.logcluster.internal.v1.PublishToLightQueuesRequest\x1a\x34.logcluster.internal.v1.PublishToLightQueuesResponse\x12r\n\x0f\x43ountLightQueue\x12..logcluster.internal.v1.CountLightQueueRequest\x1a/.logcluster.internal.v1.CountLightQueueResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)logcluster/internal/v1/light_queues.proto\x12\x16logcluster.internal.v1\x1a\x1alogcluster/v1/errors.proto\x1a logcluster/v1/transactions.proto\"@\n\x0eLightQueueName\x12\x14\n\x0cvirtual_host\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\n\n\x02id\x18\x03 \x01(\x03\"W\n\x0fLightQueueBatch\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.LightQueueName\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x0c\"q\n\x1bPublishToLightQueuesRequest\x12\x38\n\x07\x62\x61tches\x18\x01 \x03(\x0b\x32\'.logcluster.internal.v1.LightQueueBatch\x12\x18\n\x10transactional_id\x18\x02 \x01(\t\"\x89\x01\n\x1a\x45ndLightTransactionRequest\x12\x37\n\x0btransaction\x18\x01 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x32\n\x07outcome\x18\x02 \x01(\x0e\x32!.logcluster.v1.TransactionOutcome\"\x1d\n\x1b\x45ndLightTransactionResponse\":\n\rLightQueueAck\x12)\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"S\n\x1cPublishToLightQueuesResponse\x12\x33\n\x04\x61\x63ks\x18\x01 \x03(\x0b\x32%.logcluster.internal.v1.LightQueueAck\"_\n\x16\x43ountLightQueueRequest\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.LightQueueName\x12\x0e\n\x06is_use\x18\x02 \x01(\x08\"d\n\x17\x43ountLightQueueResponse\x12\x13\n\x0bready_count\x18\x01 \x01(\x03\x12\x1c\n\x14unacknowledged_count\x18\x02 \x01(\x03\x12\x16\n\x0e\x63onsumer_count\x18\x03 \x01(\x03\x32\x8b\x03\n\x11LightQueueService\x12\x81\x01\n\x14PublishToLightQueues\x12\x33.logcluster.internal.v1.PublishToLightQueuesRequest\x1a\x34.logcluster.internal.v1.PublishToLightQueuesResponse\x12~\n\x13\x45ndLightTransaction\x12\x32.logcluster.internal.v1.EndLightTransactionRequest\x1a\x33.logcluster.internal.v1.EndLightTransactionResponse\x12r\n\x0f\x43ountLightQueue\x12..logcluster.internal.v1.CountLightQueueRequest\x1a/.logcluster.internal.v1.CountLightQueueResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.light_queues_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_LIGHTQUEUENAME']._serialized_start=97
-  _globals['_LIGHTQUEUENAME']._serialized_end=161
-  _globals['_LIGHTQUEUEBATCH']._serialized_start=163
-  _globals['_LIGHTQUEUEBATCH']._serialized_end=250
-  _globals['_PUBLISHTOLIGHTQUEUESREQUEST']._serialized_start=252
-  _globals['_PUBLISHTOLIGHTQUEUESREQUEST']._serialized_end=339
-  _globals['_LIGHTQUEUEACK']._serialized_start=341
-  _globals['_LIGHTQUEUEACK']._serialized_end=399
-  _globals['_PUBLISHTOLIGHTQUEUESRESPONSE']._serialized_start=401
-  _globals['_PUBLISHTOLIGHTQUEUESRESPONSE']._serialized_end=484
-  _globals['_COUNTLIGHTQUEUEREQUEST']._serialized_start=486
-  _globals['_COUNTLIGHTQUEUEREQUEST']._serialized_end=581
-  _globals['_COUNTLIGHTQUEUERESPONSE']._serialized_start=583
-  _globals['_COUNTLIGHTQUEUERESPONSE']._serialized_end=683
-  _globals['_LIGHTQUEUESERVICE']._serialized_start=686
-  _globals['_LIGHTQUEUESERVICE']._serialized_end=953
+  _globals['_LIGHTQUEUENAME']._serialized_start=131
+  _globals['_LIGHTQUEUENAME']._serialized_end=195
+  _globals['_LIGHTQUEUEBATCH']._serialized_start=197
+  _globals['_LIGHTQUEUEBATCH']._serialized_end=284
+  _globals['_PUBLISHTOLIGHTQUEUESREQUEST']._serialized_start=286
+  _globals['_PUBLISHTOLIGHTQUEUESREQUEST']._serialized_end=399
+  _globals['_ENDLIGHTTRANSACTIONREQUEST']._serialized_start=402
+  _globals['_ENDLIGHTTRANSACTIONREQUEST']._serialized_end=539
+  _globals['_ENDLIGHTTRANSACTIONRESPONSE']._serialized_start=541
+  _globals['_ENDLIGHTTRANSACTIONRESPONSE']._serialized_end=570
+  _globals['_LIGHTQUEUEACK']._serialized_start=572
+  _globals['_LIGHTQUEUEACK']._serialized_end=630
+  _globals['_PUBLISHTOLIGHTQUEUESRESPONSE']._serialized_start=632
+  _globals['_PUBLISHTOLIGHTQUEUESRESPONSE']._serialized_end=715
+  _globals['_COUNTLIGHTQUEUEREQUEST']._serialized_start=717
+  _globals['_COUNTLIGHTQUEUEREQUEST']._serialized_end=812
+  _globals['_COUNTLIGHTQUEUERESPONSE']._serialized_start=814
+  _globals['_COUNTLIGHTQUEUERESPONSE']._serialized_end=914
+  _globals['_LIGHTQUEUESERVICE']._serialized_start=917
+  _globals['_LIGHTQUEUESERVICE']._serialized_end=1312
 # @@protoc_insertion_point(module_scope)

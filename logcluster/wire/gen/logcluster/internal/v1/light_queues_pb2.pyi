@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as _errors_pb2
+from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as _transactions_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -74,20 +75,62 @@ class PublishToLightQueuesRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCHES_FIELD_NUMBER: _builtins.int
+    TRANSACTIONAL_ID_FIELD_NUMBER: _builtins.int
+    transactional_id: _builtins.str
+    """If set, the batches are held back until their transaction ends."""
     @_builtins.property
     def batches(self) -> _containers.RepeatedCompositeFieldContainer[Global___LightQueueBatch]: ...
     def __init__(
         self,
         *,
         batches: _abc.Iterable[Global___LightQueueBatch] | None = ...,
+        transactional_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "transactional_id", b"transactional_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PublishToLightQueuesRequest: _TypeAlias = PublishToLightQueuesRequest  # noqa: Y015
+
+@_typing.final
+class EndLightTransactionRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TRANSACTION_FIELD_NUMBER: _builtins.int
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    outcome: _transactions_pb2.TransactionOutcome.ValueType
+    @_builtins.property
+    def transaction(self) -> _transactions_pb2.TransactionIdentity: ...
+    def __init__(
+        self,
+        *,
+        transaction: _transactions_pb2.TransactionIdentity | None = ...,
+        outcome: _transactions_pb2.TransactionOutcome.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["transaction", b"transaction"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["outcome", b"outcome", "transaction", b"transaction"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EndLightTransactionRequest: _TypeAlias = EndLightTransactionRequest  # noqa: Y015
+
+@_typing.final
+class EndLightTransactionResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EndLightTransactionResponse: _TypeAlias = EndLightTransactionResponse  # noqa: Y015
 
 @_typing.final
 class LightQueueAck(_message.Message):

@@ -22,6 +22,11 @@ class LightQueueServiceStub:
                 request_serializer=logcluster_dot_internal_dot_v1_dot_light__queues__pb2.PublishToLightQueuesRequest.SerializeToString,
                 response_deserializer=logcluster_dot_internal_dot_v1_dot_light__queues__pb2.PublishToLightQueuesResponse.FromString,
                 _registered_method=True)
+        self.EndLightTransaction = channel.unary_unary(
+                '/logcluster.internal.v1.LightQueueService/EndLightTransaction',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_light__queues__pb2.EndLightTransactionRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_light__queues__pb2.EndLightTransactionResponse.FromString,
+                _registered_method=True)
         self.CountLightQueue = channel.unary_unary(
                 '/logcluster.internal.v1.LightQueueService/CountLightQueue',
                 request_serializer=logcluster_dot_internal_dot_v1_dot_light__queues__pb2.CountLightQueueRequest.SerializeToString,
@@ -41,6 +46,13 @@ class LightQueueServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def EndLightTransaction(self, request, context):
+        """Appends or discards the batches of a transaction. Safe to retry.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def CountLightQueue(self, request, context):
         """Fails with QueueNotFound if the queue does not exist.
         """
@@ -55,6 +67,11 @@ def add_LightQueueServiceServicer_to_server(servicer, server):
                     servicer.PublishToLightQueues,
                     request_deserializer=logcluster_dot_internal_dot_v1_dot_light__queues__pb2.PublishToLightQueuesRequest.FromString,
                     response_serializer=logcluster_dot_internal_dot_v1_dot_light__queues__pb2.PublishToLightQueuesResponse.SerializeToString,
+            ),
+            'EndLightTransaction': grpc.unary_unary_rpc_method_handler(
+                    servicer.EndLightTransaction,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_light__queues__pb2.EndLightTransactionRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_light__queues__pb2.EndLightTransactionResponse.SerializeToString,
             ),
             'CountLightQueue': grpc.unary_unary_rpc_method_handler(
                     servicer.CountLightQueue,
@@ -90,6 +107,33 @@ class LightQueueService:
             '/logcluster.internal.v1.LightQueueService/PublishToLightQueues',
             logcluster_dot_internal_dot_v1_dot_light__queues__pb2.PublishToLightQueuesRequest.SerializeToString,
             logcluster_dot_internal_dot_v1_dot_light__queues__pb2.PublishToLightQueuesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def EndLightTransaction(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.LightQueueService/EndLightTransaction',
+            logcluster_dot_internal_dot_v1_dot_light__queues__pb2.EndLightTransactionRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_light__queues__pb2.EndLightTransactionResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -35,6 +35,8 @@ class LightQueueServiceStub:
     """Appends record batches. Safe to retry: duplicates are detected as in a partition. A batch for a
     queue that does not exist is discarded without an error.
     """
+    EndLightTransaction: _grpc.UnaryUnaryMultiCallable[_light_queues_pb2.EndLightTransactionRequest, _light_queues_pb2.EndLightTransactionResponse]
+    """Appends or discards the batches of a transaction. Safe to retry."""
     CountLightQueue: _grpc.UnaryUnaryMultiCallable[_light_queues_pb2.CountLightQueueRequest, _light_queues_pb2.CountLightQueueResponse]
     """Fails with QueueNotFound if the queue does not exist."""
 
@@ -47,6 +49,8 @@ class LightQueueServiceAsyncStub(LightQueueServiceStub):
     """Appends record batches. Safe to retry: duplicates are detected as in a partition. A batch for a
     queue that does not exist is discarded without an error.
     """
+    EndLightTransaction: _aio.UnaryUnaryMultiCallable[_light_queues_pb2.EndLightTransactionRequest, _light_queues_pb2.EndLightTransactionResponse]  # type: ignore[assignment]
+    """Appends or discards the batches of a transaction. Safe to retry."""
     CountLightQueue: _aio.UnaryUnaryMultiCallable[_light_queues_pb2.CountLightQueueRequest, _light_queues_pb2.CountLightQueueResponse]  # type: ignore[assignment]
     """Fails with QueueNotFound if the queue does not exist."""
 
@@ -62,6 +66,14 @@ class LightQueueServiceServicer(metaclass=_abc_1.ABCMeta):
         """Appends record batches. Safe to retry: duplicates are detected as in a partition. A batch for a
         queue that does not exist is discarded without an error.
         """
+
+    @_abc_1.abstractmethod
+    def EndLightTransaction(
+        self,
+        request: _light_queues_pb2.EndLightTransactionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_light_queues_pb2.EndLightTransactionResponse, _abc.Awaitable[_light_queues_pb2.EndLightTransactionResponse]]:
+        """Appends or discards the batches of a transaction. Safe to retry."""
 
     @_abc_1.abstractmethod
     def CountLightQueue(
