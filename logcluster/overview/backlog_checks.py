@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from logcluster.model.errors import LogClusterError, QueueNotFound, TopicAuthorizationFailed, UnknownTopicOrPartition
+from logcluster.model.errors import LogClusterError, QueueNotFound
 from logcluster.overview.cluster_checks import NOT_CHECKED, Check, count, names, passed, warned
 from logcluster.overview.refresh import CONCURRENT_REQUESTS
 from logcluster.overview.settings_checks import ask_settings, node_settings
@@ -134,32 +134,8 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
     ]
 
 
-class _Letters(NamedTuple):
-    listings: list[DeadLetterListing]
-    expiring_topics: list[str]
-    """Those that have undecided letters, and a retention that nobody chose."""
-
-
-async def _dead_letters(client: Client) -> _Letters:
-    found = _Letters(await client.dead_letters.groups(allow_partial=True), [])
-    for topic in sorted({one.topic for one in found.listings if one.undecided_count}):
-        with suppress(TopicAuthorizationFailed, UnknownTopicOrPartition):
-            config = await client.admin.describe_config(topic)
-            if any(config[key].is_default and config[key].value != "-1" for key in ("retention.ms", "retention.bytes")):
-                found.expiring_topics.append(topic)
-    return found
-
-
-def _judge_letters(found: _Letters, now_ms: int) -> list[Check]:
-    return dead_letters(found.listings, now_ms) + [
-        warned(
-            "dead-letters",
-            topic,
-            "the default retention of this topic deletes undecided dead letters",
-            f"run `logcluster topic alter {topic} -c retention.ms=-1 -c retention.bytes=-1`",
-        )
-        for topic in found.expiring_topics
-    ]
+async def _dead_letters(client: Client) -> list[DeadLetterListing]:
+    return await client.dead_letters.groups(allow_partial=True)
 
 
 def dead_letters(found: Sequence[DeadLetterListing], now_ms: int) -> list[Check]:
@@ -181,7 +157,7 @@ def dead_letters(found: Sequence[DeadLetterListing], now_ms: int) -> list[Check]
 QUESTIONS: Final = (
     Question("transactions-undecided", _prepared, undecided, "logcluster txn ls --prepared"),
     Question("queues", _queues, queues, "logcluster queue ls"),
-    Question("dead-letters", _dead_letters, _judge_letters, "logcluster dlq ls"),
+    Question("dead-letters", _dead_letters, dead_letters, "logcluster dlq ls"),
     Question("settings", ask_settings, node_settings, "logcluster config show"),
 )
 

@@ -7,7 +7,7 @@ from support.sim import backups
 from support.sim.consuming_scene import play
 
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
-from logcluster.overview.backlog_checks import QUESTIONS
+from logcluster.core.metadata.config_keys import DAY_MS
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.workload.routing.workload import CALLER
 
@@ -34,17 +34,24 @@ def test_an_automatic_topic_for_dead_letters_keeps_them():
     play(script, brokers=1)
 
 
-@pytest.mark.parametrize(("config", "is_named"), [({}, True), ({"retention.ms": -1}, False)])
-def test_doctor_names_a_topic_whose_default_retention_will_delete_dead_letters(config, is_named):
-    async def script(_world, client):
-        await client.admin.create_topic("dlq.g", partitions=1, config=config)
-        await client.admin.create_topic("t", partitions=1)
-        await backups.send(client, "t", [b"job"])
-        async with client.queue("t", group="g") as queue:
-            await (await queue.read(1, timeout_ms=2_000))[0].reject(reason="invalid")
-        await asyncio.sleep(1)
-        question = next(one for one in QUESTIONS if one.name == "dead-letters")
-        assert ("topic alter dlq.g" in str(question.judge(await question.ask(client), 0))) == is_named
+@pytest.mark.parametrize("topic", ["dlq.g", "failures"])
+@pytest.mark.parametrize("cluster_default", [{}, {"log.retention.ms": 30 * DAY_MS}])
+def test_a_dead_letter_topic_that_a_user_has_created_keeps_its_letters(topic, cluster_default):
+    async def retention(client):
+        entry = (await client.admin.describe_config(topic))["retention.ms"]
+        return entry.value, entry.has_cluster_default
+
+    async def script(world, client):
+        if cluster_default:
+            await client.admin.alter_settings(cluster_default)
+        await client.admin.create_topic(topic, partitions=1)
+        await client.admin.alter_group_config("g", {"queue.dead.letter.topic": topic})
+        assert await retention(client) == ("-1", False)
+        assert world.nodes[0].node.context.replicas.partition(topic, 0).replica.config.retention_ms is None
+        await client.admin.alter_group_config("g", unset=["queue.dead.letter.topic"])
+        assert (await retention(client))[0] == "-1"
+        await client.admin.alter_topic(topic, {"retention.ms": DAY_MS})
+        assert (await retention(client))[0] == str(DAY_MS)
 
     backups.play(script)
 

@@ -80,7 +80,7 @@ def test_a_backup_of_dead_letters_omits_the_defaults_that_they_do_not_inherit(tm
 
     async def target(world, client):
         await restore_backup(client, folder(tmp_path), topics=["failed"])
-        assert await overrides(client, "failed") == {}
+        assert await overrides(client, "failed") == {"retention.ms": "-1"}
         assert (await client.admin.list_offsets("failed", "earliest"))[0] == 0
 
     play(script)

@@ -58,7 +58,7 @@ def alter_group_config(request: AlterGroupConfig, image: MetadataImage, partitio
     if (owner := _owner_after(request, changes, image)) != image.group_config(group).get(OWNER_KEY):
         changes[OWNER_KEY] = owner
     written = tuple(GroupConfigRecord(group=group, key=key, value=value) for key, value in changes.items())
-    records = with_consequences(written, image, partition_changes) if image.topic_defaults else written
+    records = with_consequences(written, image, partition_changes) if DEAD_LETTER_TOPIC_KEY in changes else written
     return Result(records=() if request.validate_only else records, response=None)
 
 

@@ -449,7 +449,7 @@ class MetadataDraft:
         if self._changes_letter_topics and self._group_configs is not None:
             named = (config.get(DEAD_LETTER_TOPIC_KEY) for config in self._group_configs.values())
             letter_topics = frozenset(filter(None, named))
-        if defaults != base.topic_defaults or (defaults and self._changes_letter_topics):
+        if defaults != base.topic_defaults or letter_topics != base.dead_letter_topics:
             self._inherit(defaults, letter_topics)
         if self._drafts:
             topics = self._writable_topics()

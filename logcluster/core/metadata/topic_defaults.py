@@ -57,9 +57,12 @@ def inherited_values(
     """Return the defaults that apply to a topic wherever it has no override.
 
     Internal topics inherit only a higher `min.insync.replicas`. Queues, dead letters and the state of our applications
-    inherit only values that cannot delete or refuse more records than the built-in defaults.
+    inherit only values that cannot delete or refuse more records than the built-in defaults. Dead letters wait for a
+    decision, so their topics inherit unlimited retention.
     """
-    if not defaults:
+    if name.startswith(DEAD_LETTER_TOPICS) or name in dead_letter_topics:
+        defaults = {**defaults, "retention.ms": "-1"}
+    elif not defaults:
         return NO_DEFAULTS
     if is_internal(name):
         defaults = {key: text for key, text in defaults.items() if key == "min.insync.replicas"}

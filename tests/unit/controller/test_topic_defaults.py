@@ -71,7 +71,7 @@ def test_topics_that_are_created_in_steps_inherit_the_current_defaults():
         ("__standby_journal", {}),
         ("amqp.jobs", {"queue.group": "amqp.jobs", "retention.ms": "-1"}),
         ("dlq.billing", {"retention.ms": "-1"}),
-        ("letters", {}),
+        ("letters", {"retention.ms": "-1"}),
     ],
 )
 def test_no_default_endangers_state(name, config):
@@ -89,7 +89,7 @@ def test_no_default_endangers_state(name, config):
 )
 def test_dead_letters_are_protected_in_any_order_and_without_overrides(requests):
     bench = Bench(3)
-    expected = create(bench, "other", {})
+    expected = create(bench, "other", {"retention.ms": "-1"})
     for request in requests:
         bench.do(request)
     assert (settings(bench), bench.image.topic_by_name("t").config) == (expected, {})
@@ -104,7 +104,8 @@ def test_a_dead_letter_topic_that_is_created_in_steps_is_protected():
     prepared = run_all(bench.controller.preparing(request))
     bench.do(NAME_LETTERS)
     assert not prepared.is_current(bench.controller.state)
-    assert not run_all(bench.controller.preparing(request)).created.image.topic_by_name("t").inherited
+    created = run_all(bench.controller.preparing(request)).created
+    assert created.image.topic_by_name("t").inherited == {"retention.ms": "-1"}
 
 
 def test_a_queue_inherits_safer_values_and_keeps_its_retention():

@@ -218,11 +218,12 @@ class AdminRequests:
         topic = self._loader.image.topic_by_name(name)
         if topic is None:
             raise UnknownTopicOrPartition(f"topic {name!r} does not exist", topic=name)
-        return _config_values(STORED_KEYS, topic.config, topic.inherited)
+        return _config_values(STORED_KEYS, topic.config, topic.inherited, self._loader.image.topic_defaults)
 
     def new_topic_config(self, name: str, config: Mapping[str, str]) -> list[ConfigValue]:
         """All settings that a topic would have that is made with `config`, by key."""
-        return _config_values(STORED_KEYS, config, self._loader.image.inherited_by(name, config))
+        image = self._loader.image
+        return _config_values(STORED_KEYS, config, image.inherited_by(name, config), image.topic_defaults)
 
     def group_config(self, caller: Caller, group: str) -> list[ConfigValue]:
         """All settings of a group by key, be there one or not.
@@ -339,7 +340,10 @@ class AdminRequests:
 
 
 def _config_values(
-    keys: Mapping[str, ConfigKey], config: Mapping[str, str], inherited: Mapping[str, str] = NO_DEFAULTS
+    keys: Mapping[str, ConfigKey],
+    config: Mapping[str, str],
+    inherited: Mapping[str, str] = NO_DEFAULTS,
+    cluster_defaults: Mapping[str, str] = NO_DEFAULTS,
 ) -> list[ConfigValue]:
     return [
         ConfigValue(
@@ -348,7 +352,7 @@ def _config_values(
             key not in config,
             inherited.get(key, known.default),
             known.description,
-            key in inherited,
+            key in inherited and inherited[key] == cluster_defaults.get(key),
         )
         for key, known in sorted(keys.items())
     ]
