@@ -101,13 +101,18 @@ def _question(text: str, profile: str | None) -> str:
     return printable(text if profile is None else f"[profile {profile}] {text}")
 
 
+def is_asked(settings: Settings, *, yes: bool) -> bool:
+    """Whether a person can confirm the command."""
+    return not (yes or settings.is_json) and sys.stdin.isatty()
+
+
 def require_yes(settings: Settings, question: str, *, yes: bool) -> None:
     """Ask before something that is hard to undo; scripts (no terminal, JSON, --yes) are not asked.
 
     Raises:
         typer.Abort: the answer is no.
     """
-    if not (yes or settings.is_json) and sys.stdin.isatty() and not confirm(question, profile=settings.profile):
+    if is_asked(settings, yes=yes) and not confirm(question, profile=settings.profile):
         raise typer.Abort
 
 

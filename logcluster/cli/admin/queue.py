@@ -27,7 +27,7 @@ from logcluster.cli.admin.absence import (
 from logcluster.cli.admin.group import YesOption, interval
 from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.admin.group_watch import open_screen, print_json_line
-from logcluster.cli.admin.queue_names import QueueArgument, name_json, refuse_exclusive, resolve
+from logcluster.cli.admin.queue_names import QueueArgument, name_json, refuse_exclusive, require_group_name, resolve
 from logcluster.cli.admin.queue_text import (
     PARTITION_COLUMNS,
     RECORD_COLUMNS,
@@ -49,7 +49,7 @@ from logcluster.cli.admin.topics import DryRunOption
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
 from logcluster.cli.completion import complete_group_setting_names, complete_group_settings, complete_queue_groups
 from logcluster.cli.connection import client_within, config_rows, open_client
-from logcluster.cli.output import ask, done, note, print_json, print_rows, print_table
+from logcluster.cli.output import ask, done, is_asked, note, print_json, print_rows, print_table
 from logcluster.cli.properties_column import with_properties
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
@@ -316,9 +316,12 @@ async def purge(
     """Discard the records that wait in a queue.
 
     Records that consumers hold, or that are being dead-lettered, are not affected. Purged records remain in their topic
-    for the other groups that read it. On a terminal, asks you to confirm by typing the name.
+    for the other groups that read it. On a terminal, asks you to confirm by typing the name. Without a prompt, name an
+    AMQP or SQS queue by its group, such as `amqp.orders`.
     """
     name = await _find(settings, queue, "purge")
+    if not is_asked(settings, yes=yes):
+        require_group_name(name, queue, "queue purge")
     _confirm(settings, queue, f"This discards the waiting records of {name.kind} {name}", "not purged", yes=yes)
     async with client_within(settings) as client, naming_other_kind(client, queue):
         count = 0 if await _is_unused(client, name) else await client.admin.queues.purge(name.group, *(topics or ()))
@@ -375,12 +378,8 @@ async def _refuse_unless_empty(settings: Settings, name: QueueName) -> None:
         )
 
 
-def _is_asked(settings: Settings, *, yes: bool) -> bool:
-    return not (yes or settings.is_json) and sys.stdin.isatty()
-
-
 def _confirm(settings: Settings, group: str, effect: str, refusal: str, *, yes: bool) -> None:
-    if not _is_asked(settings, yes=yes):
+    if not is_asked(settings, yes=yes):
         return
     if ask(f"{effect}. Type the name to confirm", profile=settings.profile) != group:
         raise CommandFailed(f"{refusal}: the name does not match", exit_code=ExitCode.FAILED)
@@ -409,7 +408,7 @@ async def delete(
     is_group = name.protocol == "native"
     if topics and not is_group:
         raise typer.BadParameter(f"--topic does not apply to an {name.kind}")
-    if not is_group and queue != name.group and not _is_asked(settings, yes=yes):
+    if not is_group and queue != name.group and not is_asked(settings, yes=yes):
         await _refuse_unless_empty(settings, name)
     what = f"the delivery state of {name}" if is_group else f"{name.kind} {name} with all its messages"
     _confirm(settings, queue, f"This deletes {what}", "not deleted", yes=yes)

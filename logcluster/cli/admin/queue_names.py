@@ -97,6 +97,15 @@ def refuse_exclusive(name: QueueName, action: str) -> None:
         )
 
 
+def require_group_name(name: QueueName, text: str, command: str) -> None:
+    """Refuse a name that is not the queue's group. A script's own queue may be gone or hidden, leaving a namesake."""
+    if text != name.group:
+        raise InvalidRequest(
+            f"messages of {name.kind} {name} are discarded without a prompt only by the name of its group",
+            hint=f"run `logcluster {command} {name.group} --yes`",
+        )
+
+
 def name_json(name: QueueName) -> dict[str, object]:
     """The JSON fields that identify a queue."""
     return {"group": name.group, "name": name.name, "protocol": name.protocol, "vhost": name.virtual_host}
