@@ -10,7 +10,8 @@ The dead letters of AMQP and SQS queues are messages of another queue; see `redr
 from __future__ import annotations
 
 import builtins
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
@@ -30,6 +31,7 @@ from logcluster.client.redrive.locations import (
     NO_DEAD_LETTER_QUEUE,
     configured_topic,
     locate,
+    locate_all,
     named_queue,
     targets_of,
 )
@@ -43,6 +45,7 @@ from logcluster.client.redrive.values import (
     DeadLetterReceipt,
     DeadLetterSelection,
 )
+from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
     InvalidRequest,
@@ -65,6 +68,7 @@ if TYPE_CHECKING:
 
 BATCH_SIZE_BYTES_MAX: Final = 8 << 20
 WHERE: Final = ("reason", "error", "topic", "key")
+_NAMED_BY_DIRECTORY: Final = (*RESOURCE_PREFIXES, *(DEAD_LETTER_TOPICS + prefix for prefix in NAMED_QUEUE_PREFIXES))
 _RECORDS_PER_PAUSE: Final = 251
 
 Where = Mapping[str, str]
@@ -121,7 +125,7 @@ class DeadLetters:
         else:
             names = set(topics)
         found: builtins.list[DeadLetterListing] = []
-        if directory is None and any(name.startswith(RESOURCE_PREFIXES) for name in names):
+        if directory is None and any(name.startswith(_NAMED_BY_DIRECTORY) for name in names):
             directory = await admin.queues.directory(allow_partial=allow_partial)
         for name in sorted(names):
             if await is_cloud_queue(admin, name):
@@ -129,7 +133,7 @@ class DeadLetters:
             elif directory is not None and directory.name_of(name).protocol == "amqp":
                 found += await self._amqp_listings(directory.name_of(name), directory)
             else:
-                found += await self._listings(name)
+                found += await self._listings(name, directory or QueueDirectory())
         return sorted(found, key=lambda listing: (listing.group, listing.topic))
 
     async def read(
@@ -141,22 +145,24 @@ class DeadLetters:
             group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange, and the
+                one in which its letters are parked.
 
         Raises:
-            InvalidRequest: `where` has an unknown key.
+            InvalidRequest: `where` has an unknown key, a value that is not a string, or an empty `error`.
             LogClusterError: The dead-letter topic cannot be read.
         """
         is_wanted = _Filter(where)
         try:
-            source = await locate(self._client.admin, group, topic)
+            sources = await locate_all(self._client.admin, group, topic)
         except InvalidRequest as error:
             if error.facts.get("reason") == NO_DEAD_LETTER_QUEUE:
                 return
             raise
-        async with aclosing(self._letters(group, source, is_wanted)) as letters:
-            async for letter in letters:
-                yield letter
+        for source in sources:
+            async with aclosing(self._letters(group, source, is_wanted)) as letters:
+                async for letter in letters:
+                    yield letter
 
     async def redrive(
         self,
@@ -188,7 +194,8 @@ class DeadLetters:
             group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange, and the
+                one in which its letters are parked.
             only_group: For a queue, redeliver the original record to this group only, without writing a copy. The
                 original must still be in the log. After an interruption, up to 500 records may be delivered twice.
             to: An existing topic to write to instead of the original one. Cannot be combined with `only_group`.
@@ -212,27 +219,24 @@ class DeadLetters:
         """
         if only_group and to is not None:
             raise InvalidRequest("`only_group` and `to` cannot be combined")
-        admin = self._client.admin
-        work = DeadLetterJob(
-            self._client.admin,
-            self._context.clock,
-            "redriven",
-            rate=rate,
-            on_progress=on_progress,
-            only_group=only_group,
-            to=to,
-        )
-        work.limit(select, should_stop)
-        is_wanted, source = _Filter(where), await locate(admin, group, topic)
-        if isinstance(source, LetterQueue) and await named_queue(admin, group):
-            work.only_group = False  # the original is gone, and a copy reaches no other queue
-        if to is None:
-            work.targets = await targets_of(
-                admin, group, source, named_topic=(where or {}).get("topic"), only_group=work.only_group
-            )
-        else:
+        admin, is_wanted = self._client.admin, _Filter(where)
+        sources = await self._sources(group, topic, select)
+        # The original of an AMQP or SQS message is soon deleted, and a copy reaches no other queue.
+        requeues = only_group and not await named_queue(admin, group)
+        if to is not None:
             await admin.describe_topic(to)
-        receipt = await self._settle(group, source, work, is_wanted, dry_run=dry_run)
+
+        async def settle(source: str | LetterQueue, report: OnProgress | None) -> DeadLetterReceipt:
+            work = DeadLetterJob(
+                admin, self._context.clock, "redriven", rate=rate, on_progress=report, only_group=requeues, to=to
+            )
+            work.limit(select, should_stop)
+            if to is None:
+                named_topic = (where or {}).get("topic")
+                work.targets = await targets_of(admin, group, source, named_topic=named_topic, only_group=requeues)
+            return await self._settle(group, source, work, is_wanted, dry_run=dry_run)
+
+        receipt = await _settle_each(sources, settle, on_progress)
         if not dry_run or only_group:
             return receipt
         try:
@@ -242,7 +246,7 @@ class DeadLetters:
                 f"cannot tell which other groups would receive the records: {error.message}",
                 hint=f"{error.hint}; to reach only the group's own queue, use --only-group (`only_group=True`)",
             ) from error
-        own = {name: {group, name} if isinstance(source, LetterQueue) else {group} for name in readers}
+        own = {name: {group, name} if isinstance(sources[0], LetterQueue) else {group} for name in readers}
         others = {name: tuple(sorted(groups - own[name])) for name, groups in readers.items() if groups - own[name]}
         compacted, unknown = await find_compaction(admin, receipt.topics)
         return replace(receipt, other_groups=others, compacted_topics=compacted, unchecked_topics=unknown)
@@ -264,11 +268,15 @@ class DeadLetters:
         read the dead-letter topic, and that the caller may describe, have processed them. A later purge deletes the
         rest. Other records are never deleted.
 
+        The messages of an AMQP queue are discarded only if `topic` names it or `select` chooses them, because a work
+        queue can be behind a dead-letter exchange too.
+
         Args:
             group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange, and the
+                one in which its letters are parked.
             dry_run: Only count the dead letters.
             on_progress: A function that receives the receipt so far after each transaction.
             select: Limits the call to certain dead letters, in addition to `where`.
@@ -279,6 +287,7 @@ class DeadLetters:
             The number of dead letters that were purged.
 
         Raises:
+            InvalidRequest: `where` is invalid, or the dead letters are in an AMQP queue that was not named.
             ProducerFenced: Another redrive or purge of the same dead-letter topic has started. Earlier progress is
                 kept.
             LogClusterError: A transaction failed; see `Transaction.commit`. Earlier progress is kept.
@@ -286,14 +295,36 @@ class DeadLetters:
         Cancellation:
             The last transaction may or may not have been committed.
         """
-        work = DeadLetterJob(self._client.admin, self._context.clock, "purged", rate=None, on_progress=on_progress)
-        work.limit(select, should_stop)
-        is_wanted = _Filter(where)
-        return await self._settle(
-            group, await locate(self._client.admin, group, topic), work, is_wanted, dry_run=dry_run
-        )
+        is_wanted, sources = _Filter(where), await self._sources(group, topic, select)
+
+        async def settle(
+            source: str | LetterQueue, report: OnProgress | None, dry_run: bool = dry_run
+        ) -> DeadLetterReceipt:
+            work = DeadLetterJob(self._client.admin, self._context.clock, "purged", rate=None, on_progress=report)
+            work.limit(select, should_stop)
+            return await self._settle(group, source, work, is_wanted, dry_run=dry_run)
+
+        holder, is_chosen = sources[0], dry_run or topic is not None or select is not None
+        if not is_chosen and isinstance(holder, LetterQueue) and holder.name.protocol == "amqp":
+            # Nothing tells a dead-letter queue from a work queue whose consumers are away.
+            found = await settle(holder, None, dry_run=True)
+            if found.count:
+                raise InvalidRequest(
+                    f"the dead letters are messages of AMQP queue {holder.name.name!r}, which may be a work queue",
+                    hint=f"to discard them, name that queue with `--topic {holder.topic}` (`topic={holder.topic!r}`)",
+                )
+            found = replace(found, is_dry_run=False)
+            return _joined(found, await settle(sources[1], on_progress)) if sources[1:] else found
+        return await _settle_each(sources, settle, on_progress)
 
     # Reading.
+
+    async def _sources(
+        self, group: str, topic: str | None, select: DeadLetterSelection | None
+    ) -> Sequence[str | LetterQueue]:
+        if select is not None and select.offsets is not None:  # offsets are those of one topic
+            return [await locate(self._client.admin, group, topic)]
+        return await locate_all(self._client.admin, group, topic)
 
     async def _exists(self, topic: str) -> bool:
         """Raises TopicAuthorizationFailed for a topic that is hidden from the caller."""
@@ -364,7 +395,7 @@ class DeadLetters:
             for group, count in survey.counts.items()
         ]
 
-    async def _listings(self, topic: str) -> builtins.list[DeadLetterListing]:
+    async def _listings(self, topic: str, directory: QueueDirectory) -> builtins.list[DeadLetterListing]:
         # Most queues have no dead-letter topic, and `describe_topic` would wait for each to appear.
         if (facts := await find_topic(AdminCalls(self._context), topic)) is None:
             self._surveys.pop(topic, None)
@@ -393,6 +424,7 @@ class DeadLetters:
                 undecided_count=written_count - settled_count,
                 settled_count=settled_count,
                 oldest_ms=oldest_ms.get(group),
+                name=None if directory.name_of(group).protocol == "native" else directory.name_of(group),
             )
             for group, written_count, settled_count in counts
         ]
@@ -496,6 +528,35 @@ class DeadLetters:
             await self._client.admin.delete_records(before)
 
 
+async def _settle_each(
+    sources: Sequence[str | LetterQueue],
+    settle: Callable[[str | LetterQueue, OnProgress | None], Awaitable[DeadLetterReceipt]],
+    on_progress: OnProgress | None,
+) -> DeadLetterReceipt:
+    """Settle the dead letters in one place after the other, and add up the receipts."""
+    total = await settle(sources[0], on_progress)
+
+    def report(receipt: DeadLetterReceipt) -> None:
+        if on_progress is not None:
+            on_progress(_joined(total, receipt))
+
+    for source in sources[1:]:
+        if not total.is_stopped:
+            total = _joined(total, await settle(source, report))
+    return total
+
+
+def _joined(first: DeadLetterReceipt, second: DeadLetterReceipt) -> DeadLetterReceipt:
+    return replace(
+        second,
+        topic=second.topic if second.count and not first.count else first.topic,
+        count=first.count + second.count,
+        topics=dict(Counter(first.topics) + Counter(second.topics)),
+        left=dict(Counter(first.left) + Counter(second.left)),
+        mqtt_topics=tuple(sorted({*first.mqtt_topics, *second.mqtt_topics})),
+    )
+
+
 async def _in_queue(
     group: str, holder: LetterQueue, is_wanted: _Filter, work: DeadLetterJob | None
 ) -> AsyncGenerator[DeadLetter, None]:
@@ -527,6 +588,12 @@ class _Filter:
             raise InvalidRequest(
                 f"dead letters cannot be filtered by {unknown[0]!r}", hint=f"use one of {', '.join(WHERE)}"
             )
+        for name, value in self.fields.items():
+            if not isinstance(value, str) or (name == "error" and not value):
+                raise InvalidRequest(
+                    f"the filter {name}={value!r} is invalid: it must be a string, and `error` must not be empty",
+                    hint="omit the filter to select all dead letters",
+                )
         self._error, self._key = self.fields.pop("error", ""), self.fields.pop("key", None)
 
     def __call__(self, letter: DeadLetter) -> bool:

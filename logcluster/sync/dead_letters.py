@@ -50,10 +50,11 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
             group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange, and the
+                one in which its letters are parked.
 
         Raises:
-            InvalidRequest: `where` has an unknown key.
+            InvalidRequest: `where` has an unknown key, a value that is not a string, or an empty `error`.
             LogClusterError: The dead-letter topic cannot be read.
         """
         return self._iterate(lambda: self._target.read(group, where=where, topic=topic))
@@ -88,7 +89,8 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
             group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange, and the
+                one in which its letters are parked.
             only_group: For a queue, redeliver the original record to this group only, without writing a copy. The
                 original must still be in the log. After an interruption, up to 500 records may be delivered twice.
             to: An existing topic to write to instead of the original one. Cannot be combined with `only_group`.
@@ -142,11 +144,15 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
         read the dead-letter topic, and that the caller may describe, have processed them. A later purge deletes the
         rest. Other records are never deleted.
 
+        The messages of an AMQP queue are discarded only if `topic` names it or `select` chooses them, because a work
+        queue can be behind a dead-letter exchange too.
+
         Args:
             group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
             where: Filters, all of which must match. `reason`, `topic` (the original topic) and `key` match exactly;
                 `error` matches a substring. Defaults to all dead letters of the group.
-            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange.
+            topic: The dead-letter topic. By default, the one of the group's settings or dead-letter exchange, and the
+                one in which its letters are parked.
             dry_run: Only count the dead letters.
             on_progress: A function that receives the receipt so far after each transaction.
             select: Limits the call to certain dead letters, in addition to `where`.
@@ -157,6 +163,7 @@ class BlockingDeadLetters(Blocking, of=_DeadLetters):
             The number of dead letters that were purged.
 
         Raises:
+            InvalidRequest: `where` is invalid, or the dead letters are in an AMQP queue that was not named.
             ProducerFenced: Another redrive or purge of the same dead-letter topic has started. Earlier progress is
                 kept.
             LogClusterError: A transaction failed; see `Transaction.commit`. Earlier progress is kept.

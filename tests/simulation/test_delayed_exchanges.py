@@ -216,7 +216,7 @@ async def test_a_restore_delivers_overdue_and_waiting_messages(scene):
     await root.admin.routing.delete_exchange("later")
     await root.admin.delete_topic("amqp.q")
     await scene.world.sleep_ms(5_000)
-    with pytest.raises(BackupRefused, match="drops its delayed messages"):
+    with pytest.raises(BackupRefused, match="cannot route its delayed messages"):
         await restore_backup(root, store, topics=[TOPIC])
     assert TOPIC not in str((await restore_backup(root, store)).warnings)
     assert await sizes(scene, after_ms=2_000) == [1, 2]

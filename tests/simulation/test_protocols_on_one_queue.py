@@ -149,7 +149,7 @@ async def test_the_marks_of_a_redrive_or_purge_are_not_written_to_an_amqp_queue(
         for settle in (
             partial(client.dead_letters.redrive, only_group=True),
             client.dead_letters.redrive,
-            client.dead_letters.purge,
+            partial(client.dead_letters.purge, topic=queue.topic),
         ):
             await (await worker.read(1))[0].reject()
             await asyncio.sleep(2)

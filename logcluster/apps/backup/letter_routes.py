@@ -54,11 +54,13 @@ async def check_letter_routes(
             continue
         lack = f"does not lead to {', '.join(lacking)}" if reached else "leads to no queue"
         problem = (
-            f"AMQP {key_of(queue)} drops expired and rejected messages, because its dead-letter exchange "
+            f"AMQP {key_of(queue)} cannot route its expired and rejected messages, because its dead-letter exchange "
             f"{queue.options.dead_letter_exchange!r} {lack} in this cluster"
         )
         if is_holding(queue.name):
-            problem = f"exchange {queue.options.dead_letter_exchange!r} drops its delayed messages, because it {lack}"
+            problem = (
+                f"exchange {queue.options.dead_letter_exchange!r} cannot route its delayed messages, because it {lack}"
+            )
         # ablation restore-needs-letter-route: False
         if lacking and queue.topic in filled_topics and not present.is_partial:
             raise BackupRefused(f"nothing was restored: {problem}", hint=_remedy(lacking, restored))

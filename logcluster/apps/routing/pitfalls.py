@@ -27,7 +27,8 @@ def missing_targets(table: Table, listing: DefinitionListing) -> list[str]:
     """Name the exchanges that a definition or arguments send messages to, and that the virtual host lacks."""
     exchanges = (None, *PREDECLARED, *(exchange.name for exchange in listing.exchanges))
     return [
-        f"exchange {target!r} does not exist, so the messages for it are dropped"
+        f"exchange {target!r} does not exist, so the messages for it are "
+        + ("dropped" if key == ALTERNATE_EXCHANGE else "parked in a dead-letter topic")
         for key in _TARGET_KEYS
         if not listing.is_partial and (target := table.get(key)) not in exchanges
     ]

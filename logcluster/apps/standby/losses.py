@@ -130,7 +130,7 @@ async def _route_losses(client: Client, read_section: ReadSection, head: Head, s
     missing = await missing_targets(read_section, copied, present)
     saved_topics = queue_topics(saved)
     losses = _loss(
-        "AMQP dead letters are dropped, because this cluster lacks their routes",
+        "AMQP dead letters miss their queues, because this cluster lacks their routes",
         (
             f"{queue.topic} to {topic}"
             for queue in (*copied.queues, *(one for one in holding_queues(copied) if one.topic in sealed))

@@ -159,8 +159,6 @@ class CatalogLeader:
             if (current := state.cloud_queue(name)) is not None:
                 self._reaper.check_topic(current)
             entry = await self._writer.submit(lambda rules: rules.change_cloud_queue(name, request.id, change, user))
-        if isinstance(change, Create | Delete):
-            await self._topics.configured(state.source_topics(name))
         if isinstance(change, Create | Alter):
             await self._topics.configured([TOPIC_PREFIX + name])
         return entry

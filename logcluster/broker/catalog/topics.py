@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
-from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Any, Final
@@ -144,23 +143,17 @@ class QueueTopics:
                 self._checking[topic] = None
         creatable = (queue for topic, queue in state.pending.items() if topic not in state.removals)
         return (
-            [self._effective(state.by_topic[topic]) for topic in self._checking],
+            [state.by_topic[topic] for topic in self._checking],
             list(islice(state.removals.values(), TOPICS_PER_STEP)),
-            list(map(self._effective, islice(creatable, TOPICS_PER_STEP))),
+            list(islice(creatable, TOPICS_PER_STEP)),
         )
-
-    def _effective(self, queue: NamedQueue) -> NamedQueue:
-        """A redrive policy has no effect while its target does not exist."""
-        if isinstance(queue, CloudEntry) and self._state.dead_letter_queue(queue) is None:
-            return replace(queue, attributes=replace(queue.attributes, redrive=None))
-        return queue
 
     def _is_outdated(self, topic: str) -> bool:
         queue, image = self._state.by_topic.get(topic), self._metadata.image
         if not (queue and queue.topic_id and queue.topic_id in image.topics) or standby_source_of(self._topic(topic)):
             return False
         is_foreign = image.topics[queue.topic_id].config.get(QUEUE_GROUP_KEY, topic) != topic
-        return not is_foreign and not has_settings(self._effective(queue), image)
+        return not is_foreign and not has_settings(queue, image)
 
     async def _update(self, queues: Sequence[NamedQueue]) -> None:
         """Change the settings of queues. After an error, a later step checks them again."""

@@ -12,14 +12,20 @@ from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin.forwarding import send
 from logcluster.broker.requests.admin.operation import AdminResult
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
-from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY
+from logcluster.core.metadata.group_config import (
+    DEAD_LETTER_AUTHOR_KEY,
+    DEAD_LETTER_TOPIC_KEY,
+    dead_letter_topic,
+    parking_topic,
+)
 from logcluster.core.metadata.image import MetadataImage, TopicImage
-from logcluster.core.metadata.named_queues import is_cloud_queue
+from logcluster.core.metadata.named_queues import is_cloud_queue, is_named_queue, is_named_queue_topic
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import InvalidConfig, LeaderNotAvailable, QueueNotFound, TopicAlreadyExists
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.model.probes import probe
+from logcluster.model.queues import QueuePolicy
 
 _SETTING: Final = "dead-letter setting"
 METADATA_TIMEOUT_MS: Final = 5_000
@@ -65,26 +71,37 @@ class DeadLetterTopics:
         self._controller = controller
         self._metadata = metadata
 
+    def name_for(self, group: str, policy: QueuePolicy, source_topic: str) -> str:
+        """The topic for a queue's next letters. They are parked if its own topic or a deleted queue is named."""
+        name, image = dead_letter_topic(group, policy), self._metadata.image
+        is_usable = name != source_topic
+        if is_usable and name.startswith(TOPIC_PREFIX) and _is_cloud_group(image, group):
+            found = image.topic_by_name(name)
+            is_usable = found is not None and is_named_queue_topic(name, found.config)
+        return name if is_usable else parking_topic(group, name)
+
     async def find(self, topic: str, origin_partition: int, group: str) -> DeadLetterTarget:
         """Where letters go that come from this partition of another topic: always to the same one, so in order.
 
         Raises:
             InvalidConfig: the topic would lose letters.
             TopicAuthorizationFailed: the user who chose the topic has lost a permission.
-            QueueNotFound: the group is a cloud queue whose dead-letter queue has been deleted.
+            QueueNotFound: the group is a cloud queue whose dead-letter queue is being created or restored.
             LogClusterError: it is not there, and cannot be made now.
         Cancellation: it may be made.
         """
         image = self._metadata.image
         if topic.startswith(TOPIC_PREFIX) and _is_cloud_group(image, group) and not is_cloud_queue(image, topic):
-            raise QueueNotFound(f"dead-letter queue {topic!r} does not exist", hint="create it again", topic=topic)
-        author = image.group_config(group).get(DEAD_LETTER_AUTHOR_KEY, "")
+            raise QueueNotFound(f"dead-letter queue {topic!r} is not ready", hint="", topic=topic)
+        config = image.group_config(group)
+        author = config.get(DEAD_LETTER_AUTHOR_KEY, "") if topic == config.get(DEAD_LETTER_TOPIC_KEY) else ""
         self.access.check_author(author, Operation.WRITE_TOPIC, topic, _SETTING)
         if _is_cloud_group(image, group):
             self.access.check_author(author, Operation.READ_TOPIC, group, _SETTING)
         if topic not in image.topic_ids:
             self.access.check_author(author, Operation.CREATE_TOPIC, topic, _SETTING)
-        found = image.topic_by_name(topic) or await self._make(topic)
+        partitions = 1 if is_named_queue(image, group) else 0
+        found = image.topic_by_name(topic) or await self._make(topic, partitions=partitions)
         if found.settings.is_compacted:
             raise InvalidConfig(
                 f"dead-letter topic {topic!r} is compacted, so dead letters with the same key would replace each other",
@@ -105,10 +122,10 @@ class DeadLetterTopics:
         image = self._metadata.image
         return topic_id in image.deleted_topic_ids or image.topic_ids.get(topic, topic_id) != topic_id
 
-    async def _make(self, name: str) -> TopicImage:
-        """An ordinary topic of users, with as many partitions and replicas as any other one gets."""
+    async def _make(self, name: str, *, partitions: int) -> TopicImage:
+        """Create an ordinary topic. With 0, it has the default number of partitions."""
         probe("queue.dead_letters.topic_made")
-        request = CreateTopics(topics=(NewTopic(name=name, config=TOPIC_CONFIG),))
+        request = CreateTopics(topics=(NewTopic(name=name, partitions=partitions, config=TOPIC_CONFIG),))
 
         async def there(channel: grpc.aio.Channel, timeout: float) -> AdminResult:
             return await send(channel, request, timeout_s=timeout)

@@ -16,7 +16,6 @@ from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTarget, DeadLetterTopics
 from logcluster.broker.queues.log_reader import LogReader
 from logcluster.broker.queues.window import Portion
-from logcluster.core.metadata.group_config import dead_letter_topic
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model import limits
 from logcluster.model.cloud.queues import TOPIC_PREFIX
@@ -125,8 +124,7 @@ class DeadLetterCopier:
         target = self._too_small
         if target is None or not self._core.letters.postponed_count:
             return
-        name = dead_letter_topic(self._queue.group, self._core.policy)
-        is_same_target = self._topics.known_target(name, self._queue.partition) == target
+        is_same_target = self._topics.known_target(self._target_name(), self._queue.partition) == target
         if not is_same_target or self._postponed_at_offset != self._reader.log_start_offset:
             self._postponed_at_offset = self._reader.log_start_offset
             self._core.letters.resume()
@@ -182,19 +180,17 @@ class DeadLetterCopier:
 
     # -- which records come next -------------------------------------------------------------------------------------
 
+    def _target_name(self) -> str:
+        return self._topics.name_for(self._queue.group, self._core.policy, self._topic)
+
     async def _choose(self) -> None:
         """Decide what the next batch has, and with which sequence it is sent."""
-        name = dead_letter_topic(self._queue.group, self._core.policy)
-        if name == self._topic:
-            # They are dead letters already, and stay where they are.
-            self._drop([state.offset for state in self._core.letters.waiting(LETTERS_PER_BATCH_MAX)])
-            return
         log_start_offset = self._reader.log_start_offset
         if self._core.letters.waiting_offsets(1, below_offset=log_start_offset):
             # First, since the dead-letter topic may be the reason why they have waited.
             self._drop_lost(self._core.letters.waiting_offsets(LETTERS_PER_BATCH_MAX, below_offset=log_start_offset))
             return
-        target = await self._topics.find(name, self._queue.partition, self._queue.group)
+        target = await self._topics.find(self._target_name(), self._queue.partition, self._queue.group)
         if target != self._too_small:
             self._core.letters.resume()
         states = self._core.letters.waiting(LETTERS_PER_BATCH_MAX)
@@ -219,12 +215,9 @@ class DeadLetterCopier:
                 records=len(offsets),
                 first_offset=offsets[0],
             )
-            self._drop(offsets)
-
-    def _drop(self, offsets: Sequence[int]) -> None:
-        for offset in offsets:
-            self._core.decide(offset, "drop")
-        self._on_change()
+            for offset in offsets:
+                self._core.decide(offset, "drop")
+            self._on_change()
 
     async def _fitting(
         self, portions: Sequence[Portion], states: Mapping[int, QueueRecordState], target: DeadLetterTarget
@@ -278,7 +271,7 @@ class DeadLetterCopier:
             last = _batch(target, await self._topics.ids.take())
         offsets = tuple(filter(self._core.letters.is_waiting, offsets))
         # After a change of the policy, records may have ended that were never meant for this target.
-        is_current = target.topic == dead_letter_topic(self._queue.group, self._core.policy)
+        is_current = target.topic == self._target_name()
         if offsets and is_current and self._may_go_on():
             self._core.letters.begin(replace(last, offsets=offsets))
             self._on_change()

@@ -35,7 +35,7 @@ class Router(Protocol):
     """Stores the ended records of a topic's queue in other queues. Every method may raise `LogClusterError`."""
 
     async def address(self, topic_id: TopicId, letters: Letters) -> Sequence[tuple[Message, Sequence[str]]]:
-        """Return each message as a dead letter, with its targets as `letter_paths` writes them."""
+        """Return each message as a dead letter, with its targets as `letter_paths` writes them. It may have none."""
 
     async def remake(self, topic_id: TopicId, letters: Letters) -> Sequence[Message]:
         """Return the dead letters of messages that were addressed earlier."""

@@ -122,7 +122,11 @@ class DeadLetterRouter:
         queue, addressed = await self._source(topic_id), []
         for message, reason in letters:
             await self._turns.begin(_cost(message))
-            letter, targets = self._address(queue, message, reason)
+            letter, targets, cause = self._address(queue, message, reason)
+            if cause and not targets:
+                self._report_parked(queue, cause)
+            elif cause:
+                self._drop(queue, cause)
             self._turns.spend(len(targets))
             addressed.append((letter, [path_to(target.name) for target in targets]))
         return addressed
@@ -185,10 +189,12 @@ class DeadLetterRouter:
         if not self._catalog.is_current:  # a stale view may lack the next targets
             return refusal
         try:
-            _, targets = self._address(queue, message, "maxlen")
+            _, targets, cause = self._address(queue, message, "maxlen")
         except _DENIALS:
             return refusal
-        return [path_to(target.name, through=path) for target in targets] or None
+        if cause and not targets:
+            self._report_parked(queue, cause)
+        return [path_to(target.name, through=path) for target in targets]
 
     def on_refused(self, queue: NamedQueue, message: Message) -> None:
         """The length limit of a durable queue has refused a message."""
@@ -233,10 +239,12 @@ class DeadLetterRouter:
             self._memory.remove(user, message, memory_of(message))
             await self._turns.begin(_cost(message))
             try:
-                letter, targets = self._address(queue, message, reason)
+                letter, targets, cause = self._address(queue, message, reason)
             except _DENIALS:
                 self._drop(queue, "refused")
                 continue
+            if cause:
+                self._drop(queue, cause)
             for target in targets:
                 await self._turns.begin(COPY_COST)
                 confirmation = await self._publish(target, letter, user)
@@ -249,14 +257,13 @@ class DeadLetterRouter:
 
     def _address(
         self, queue: NamedQueue, message: Message, reason: DeadLetterReason
-    ) -> tuple[Message, list[NamedQueue]]:
-        """Return a message as a dead letter, and the queues that it goes to."""
+    ) -> tuple[Message, list[NamedQueue], str]:
+        """Return a message as a dead letter, the queues that it goes to, and why it misses some or all, if it does."""
         publisher = self._check_rights(queue)
         view, name = self._catalog.view, queue.options.dead_letter_exchange
         exchange = None if name is None else view.exchange(queue.virtual_host, name)
         if exchange is None:
-            self._drop(queue, "no_exchange")
-            return message, []
+            return message, [], "no_exchange"
         try:
             letter = self._make_letter(_unmarked(message), queue, reason, stamp_ms(self._clock))
             routed = view.route(exchange, letter.routing_keys, letter.headers, publisher, letter.properties)
@@ -264,14 +271,20 @@ class DeadLetterRouter:
             raise
         except (ValueError, LogClusterError):
             # Publishers choose the headers. Retrying would block the queue's other letters forever.
-            self._drop(queue, "malformed")
-            return message, []
+            return message, [], "malformed"
         targets = [target for target in routed if letter.may_reach(target.name)]
-        if not routed:
-            self._drop(queue, "no_route")
-        elif len(targets) < len(routed):
-            self._drop(queue, "cycle")
-        return _marked_like(message, letter), targets
+        cause = "no_route" if not routed else "cycle" if len(targets) < len(routed) else ""
+        return _marked_like(message, letter), targets, cause
+
+    def _report_parked(self, queue: NamedQueue, cause: str) -> None:
+        if self._log_limit.is_due((queue.id, "parked", cause)):
+            log.warning(
+                "dead_letter_parked",
+                virtual_host=queue.virtual_host,
+                queue=queue.name,
+                exchange=queue.options.dead_letter_exchange,
+                cause=cause,
+            )
 
     def _drop(self, queue: NamedQueue, cause: str) -> None:
         self.dropped_counts[cause] += 1

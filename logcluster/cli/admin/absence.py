@@ -21,7 +21,6 @@ from logcluster.model.errors import (
     LogClusterError,
     QueueNotFound,
 )
-from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.overview.coordinators import offline_coordinators
 
 if TYPE_CHECKING:
@@ -107,8 +106,6 @@ async def note_unknown_source(client: Client, group: str, topic: str | None) -> 
                 await locate(client.admin, group, topic)
             except InvalidRequest as error:
                 note(f"note: {error.message}")
-            if topic is None and (own := DEAD_LETTER_TOPICS + group) in await client.admin.list_topics():
-                note(f"note: for the messages of `logcluster queue dead-letter`, add `--topic {own}`")
         elif not await _has_queue(client, group) and not await _is_consumer_group(client, group):
             note(f"note: no queue or consumer group {group!r} was found; check the name with `logcluster dlq ls`")
 

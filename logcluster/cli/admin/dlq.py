@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -18,12 +17,19 @@ from logcluster.cli.admin.absence import (
     note_unknown_source,
 )
 from logcluster.cli.admin.group_text import count_text, time_text
-from logcluster.cli.admin.queue_names import QueueArgument, name_json, resolve, resolve_topic, titles
+from logcluster.cli.admin.queue_names import (
+    QueueArgument,
+    name_json,
+    require_group_name,
+    resolve,
+    resolve_topic,
+    titles,
+)
 from logcluster.cli.admin.queue_text import bytes_text
 from logcluster.cli.admin.topics import DryRunOption
 from logcluster.cli.command import Settings, command, new_group
 from logcluster.cli.connection import open_client
-from logcluster.cli.output import confirm, done, note, print_rows, progress, require_yes
+from logcluster.cli.output import confirm, done, is_asked, note, print_rows, progress, require_yes
 from logcluster.cli.properties_column import properties_cell, with_properties
 from logcluster.cli.terminal import echo, hanging
 from logcluster.cli.values import settings_map
@@ -172,8 +178,8 @@ async def redrive(
         preview = select = None
         if dry_run or not only_group:
             with _reporting_progress(f"counting dead letters of {name}", "counted") as on_progress:
-                preview, select = await _preview(partial(send, on_progress=on_progress))
-            receipt, topic = preview, preview.topic if preview.count else topic
+                preview, select, _ = await _preview(partial(send, on_progress=on_progress))
+            receipt = preview
             _name_other_groups(name, preview.other_groups)
             _warn_of_copies(preview)
         if not dry_run:
@@ -182,7 +188,7 @@ async def redrive(
             elif preview and preview.other_groups:
                 require_yes(settings, "Also send the records to these groups?", yes=yes)
             with _reporting_progress(f"redriving dead letters of {name}", "redrove") as on_progress:
-                receipt = await send(topic=topic, select=select, dry_run=False, on_progress=on_progress)
+                receipt = await send(select=select, dry_run=False, on_progress=on_progress)
         if not receipt.count and not receipt.left:
             await note_unknown_source(client, group, topic)
         elif not receipt.count:
@@ -224,19 +230,22 @@ async def purge(
 
     On a terminal, asks for confirmation. If the command is interrupted, run it again to continue.
 
+    Without a prompt, name an AMQP or SQS queue by its group, such as `sqs.orders`, and name an AMQP dead-letter queue
+    with --topic.
+
     The records leave the log of a dead-letter topic only as far as the groups that read it, and that you may describe,
     have processed them. A later purge deletes the rest.
     """
-    if "error=" in (where or ()):
-        raise typer.BadParameter("`--where error=` matches every dead letter; omit it to purge them all")
     async with open_client(settings) as client:
         chosen = await _filters(client, where)
         name, topic = await resolve(client, queue, has_letters=True), await resolve_topic(client, topic)
         group, select = name.group, None
-        if not (yes or dry_run or settings.is_json) and sys.stdin.isatty():
-            counted, select = await _preview(partial(client.dead_letters.purge, group, where=chosen, topic=topic))
-            topic = counted.topic if counted.count else topic
-            kept_in = (await titles(client, [counted.topic]))[counted.topic]
+        if not (dry_run or topic or is_asked(settings, yes=yes)):
+            require_group_name(name, queue, "dlq purge")
+        if not dry_run and is_asked(settings, yes=yes):
+            count = partial(client.dead_letters.purge, group, where=chosen, topic=topic)
+            counted, select, places = await _preview(count)
+            kept_in = " and ".join((await titles(client, places)).values())
             if counted.count and not confirm(
                 f"Purge {count_text(counted.count, 'dead letter')} of {name} from {kept_in}?", profile=settings.profile
             ):
@@ -253,18 +262,21 @@ async def purge(
 
 async def _preview(
     settle: Callable[..., Awaitable[DeadLetterReceipt]],
-) -> tuple[DeadLetterReceipt, DeadLetterSelection]:
-    """Count what a redrive or purge would settle. The selection leaves out the dead letters that arrive later."""
+) -> tuple[DeadLetterReceipt, DeadLetterSelection, list[str]]:
+    """Count what a redrive or purge would settle, and in which topics. The selection leaves out later dead letters."""
     from logcluster.client.redrive.values import DeadLetterSelection
 
-    spans: dict[int, range] = {}
+    last_offsets: dict[tuple[str, int], int] = {}
 
     def note_offset(letter: DeadLetter) -> bool:
-        spans[letter.record.partition] = range(letter.record.offset + 1)
+        last_offsets[letter.record.topic, letter.record.partition] = letter.record.offset
         return True
 
+    def was_seen(letter: DeadLetter) -> bool:
+        return letter.record.offset <= last_offsets.get((letter.record.topic, letter.record.partition), -1)
+
     counted = await settle(dry_run=True, select=DeadLetterSelection(matches=note_offset))
-    return counted, DeadLetterSelection(offsets=spans)
+    return counted, DeadLetterSelection(matches=was_seen), sorted({topic for topic, _ in last_offsets})
 
 
 async def _filters(client: Client, where: list[str] | None) -> dict[str, str]:

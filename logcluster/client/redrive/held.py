@@ -7,6 +7,7 @@ from typing import Final
 
 from logcluster.client.records import ConsumerRecord
 from logcluster.core.amqp.dead_letters import death_of, revived
+from logcluster.core.amqp.messages import EXCHANGE_HEADER
 from logcluster.core.cloud.moves import shown_id
 from logcluster.core.cloud.records import redriven
 from logcluster.model.cloud.queues import FIFO_SUFFIX, TOPIC_PREFIX
@@ -59,8 +60,13 @@ def copy_of(record: ConsumerRecord, destination: str) -> Message:
 
 def route_of(record: ConsumerRecord, destination: str) -> str | None:
     """Return the name in ACLs of the exchange or queue to which the copy of an AMQP message claims to be published."""
-    if not is_resource_name(destination) or read_history(record.headers):
+    if not is_resource_name(destination):
         return None
+    if read_history(record.headers):
+        if (exchange := dict(record.headers).get(EXCHANGE_HEADER)) is None:
+            return None
+        resource = sibling_resource_name(destination, (exchange or record.key or b"").decode(errors="replace"))
+        return None if resource == destination else resource
     death = death_of(_message(record))
     if death is None or (not death.exchange and death.routing_key == death.queue):
         return None  # without its key, it appears as published to its new queue, which is as good

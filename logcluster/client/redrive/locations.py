@@ -10,7 +10,7 @@ from logcluster.client.admin.cluster import Admin
 from logcluster.client.admin.dead_letter_topics import is_amqp_queue, is_cloud_queue
 from logcluster.client.redrive.letter_queues import LetterQueue
 from logcluster.client.redrive.targets import RedriveTargets
-from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY
+from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY, parking_topic
 from logcluster.model.errors import GroupAuthorizationFailed, InvalidRequest
 from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.model.queue_names import QueueName, cloud_name
@@ -63,6 +63,21 @@ async def locate(admin: Admin, group: str, topic: str | None, *, is_source: bool
             )
     holder = await named_queue(admin, topic)
     return topic if holder is None else await LetterQueue.open(admin, holder)
+
+
+async def locate_all(
+    admin: Admin, group: str, topic: str | None, *, is_source: bool = False
+) -> list[str | LetterQueue]:
+    """As `locate`. Unless a topic is named, the one in which brokers have parked letters of the group follows."""
+    first = await locate(admin, group, topic, is_source=is_source)
+    if topic is None and (parking := parking_topic(group, topic_of(first))) in await admin.list_topics():
+        return [first, parking]
+    return [first]
+
+
+def topic_of(source: str | LetterQueue) -> str:
+    """Return the name of a topic or queue that `locate` has found."""
+    return source.topic if isinstance(source, LetterQueue) else source
 
 
 async def targets_of(

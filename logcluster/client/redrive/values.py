@@ -71,7 +71,7 @@ class DeadLetterReceipt:
     group: str
     """The group name."""
     topic: str
-    """The dead-letter topic."""
+    """The dead-letter topic. If dead letters were settled in two, the first."""
     count: int = 0
     """The number of dead letters that were settled, or that would be in a dry run."""
     topics: Mapping[str, int] = field(default_factory=dict)

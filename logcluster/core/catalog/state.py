@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from typing import TypeAlias, TypeVar, cast
+from typing import TypeAlias, TypeVar
 
 from logcluster.core.catalog.cloud_entries import CLOUD_VIRTUAL_HOST, CloudEntry
 from logcluster.core.catalog.policies import PolicySet, has_former_exchange
@@ -52,7 +52,6 @@ class CatalogState:
         pending: those of them that wait for their topics.
         draining: those that still have the dead-letter exchange of a former policy.
         removals: the topics to delete.
-        redriven: the cloud queues whose redrive policy has a target, by the target's name. It may not exist.
         unchecked: the topics of the queues whose settings may differ from their entries. The state only adds.
     """
 
@@ -72,7 +71,6 @@ class CatalogState:
         self.pending: dict[str, NamedQueue] = {}
         self.draining: dict[str, NamedQueue] = {}
         self.removals: dict[str, TopicRemoval] = {}
-        self.redriven: dict[str, Keys] = {}
         self.unchecked: dict[str, None] = {}
 
     def exchange(self, virtual_host: str, name: str) -> Exchange | None:
@@ -93,10 +91,6 @@ class CatalogState:
         """Return the target of a redrive policy, if it exists."""
         redrive = source.attributes.redrive
         return None if redrive is None else self.cloud_queue(redrive.queue)
-
-    def source_topics(self, name: str) -> list[str]:
-        """Return the topics of the cloud queues whose redrive policy names this one."""
-        return [cast(CloudEntry, self.entries[key]).topic for key in self.redriven.get(name, ())]
 
     def open_account(self, pool: Pool) -> Account:
         """Charge the loaded entries and all later changes to a pool. The caller must close the account."""
@@ -119,13 +113,9 @@ class CatalogState:
     def put(self, key: bytes, entry: Entry, creator: str = "") -> None:
         """Add or replace an entry. One that has a creator keeps it."""
         creator = self.creators.get(key, creator)
-        before = self._take(key) if key in self.entries else None
+        if key in self.entries:
+            self._take(key)
         self.entries[key] = entry
-        if isinstance(entry, CloudEntry):
-            if entry.attributes.redrive is not None:
-                self.redriven.setdefault(entry.attributes.redrive.queue, {})[key] = None
-            if not isinstance(before, CloudEntry) or is_pending(before):
-                self.unchecked.update(dict.fromkeys(self.source_topics(entry.name)))
         if creator:
             self.creators[key] = sys.intern(creator)
         self._count(entry, creator, 1)
@@ -155,15 +145,10 @@ class CatalogState:
 
     def remove(self, key: bytes) -> Entry:
         """Remove an entry, but not the entries that refer to it."""
-        entry = self._take(key)
-        if isinstance(entry, CloudEntry):
-            self.unchecked.update(dict.fromkeys(self.source_topics(entry.name)))
-        return entry
+        return self._take(key)
 
     def _take(self, key: bytes) -> Entry:
         entry = self.entries.pop(key)
-        if isinstance(entry, CloudEntry) and entry.attributes.redrive is not None:
-            _discard(self.redriven, entry.attributes.redrive.queue, key)
         self._count(entry, self.creators.pop(key, ""), -1)
         if isinstance(entry, Exchange | NamedQueue | Binding | Policy):
             _discard(self.members, key_of(VirtualHost(entry.virtual_host)), key)

@@ -269,3 +269,9 @@ def dead_letter_topic(group: str, policy: QueuePolicy) -> str:
         ending = f"-{murmur2(group.encode()):08x}"
         return re.sub(r"[^a-zA-Z0-9._-]", "_", name)[: TOPIC_NAME_LENGTH_MAX - len(ending)] + ending
     return name
+
+
+def parking_topic(group: str, unusable_topic: str) -> str:
+    """Where a group's dead letters go if its dead-letter topic cannot take them."""
+    default = dead_letter_topic(group, QueuePolicy())
+    return default if default != unusable_topic else dead_letter_topic(default, QueuePolicy())

@@ -16,6 +16,7 @@ from logcluster.core.queues.routes import Routes
 from logcluster.model.queues import EndReason, QueuePolicy
 
 Decision = Literal["retry", "dead-letter", "drop"]
+NO_ROUTE: Final = "the dead-letter exchange has no route for the message, or only one that closes a cycle"
 TARGETS_STORED_MAX: Final = 1_000
 TARGETS_LENGTH_MAX: Final = 800_000
 """The targets of a record are stored if they are this few and short, so that its state fits into one write."""
@@ -202,15 +203,24 @@ class EndedRecords:
         return {offset: reason for offset in offsets if (reason := kept[offset].end_reason) is not None}
 
     def address(self, addressed: Iterable[tuple[int, Sequence[str]]]) -> None:
-        """Note the targets of unaddressed records, given by offset. A record without any is finished."""
-        routes, unwanted = self.routes, []
+        """Note the targets of unaddressed records, given by offset. A record without any is parked."""
+        routes = self.routes
         for offset, targets in addressed:
             if offset in routes.unaddressed and targets:
                 routes.address(offset, targets)
                 self._store_targets(offset, targets, TARGETS_STORED_MAX)
             elif offset in routes.unaddressed:
-                unwanted.append(offset)
-        self.finish_routing(unwanted)
+                self._park(offset)
+
+    def _park(self, offset: int) -> None:
+        """Send a record that no queue takes to the dead-letter topic. Until a batch has it, a new leader routes it."""
+        states = self._backlog.delivery_states
+        history = states.kept[offset]
+        history.owed_to, history.last_reason = (), NO_ROUTE
+        states.change(history)
+        self.maybe_routed.discard(offset)
+        self._archiver.remove(offset)
+        self._archiver.add(offset, "dead-letter")
 
     def settle_copies(self, target: str, offsets: Iterable[int], *, is_stored: bool = True) -> None:
         """A target has stored these records, or no longer exists. Finish those that no other target lacks.
@@ -234,9 +244,15 @@ class EndedRecords:
         self.finish_routing(routed)
 
     def pass_on(self, offset: int, target: str, successors: Sequence[str]) -> None:
-        """Replace a target of a record with the targets to which it passes its copy."""
-        if self.routes.settle(offset, target) is not None:
-            self._store_targets(offset, self.routes.extend(offset, successors), TARGETS_STORED_MAX)
+        """Replace a target of a record with the targets to which it passes its copy, if there are any."""
+        if self.routes.settle(offset, target) is None:
+            return
+        if remaining := self.routes.extend(offset, successors):
+            self._store_targets(offset, remaining, TARGETS_STORED_MAX)
+        elif self._backlog.delivery_states.kept[offset].is_partly_routed:
+            self.finish_routing((offset,))
+        else:
+            self._park(offset)
 
     def _store_targets(self, offset: int, targets: Sequence[str], count_max: int) -> None:
         """Keep a new leader from routing again: the bindings may be gone, and other targets would get duplicates."""

@@ -85,29 +85,19 @@ def test_an_alteration_returns_only_when_a_broker_with_late_metadata_has_the_set
     CloudCluster().run(scenario)
 
 
-def test_sources_follow_their_dead_letter_queue_and_never_create_its_topic(monkeypatch):
+def test_sources_follow_their_dead_letter_queue_and_never_create_its_topic():
     async def scenario(cluster):
         await cluster.create("dead")
         await cluster.create("q", redrive=Redrive("dead", 1))
         assert [one.name for one in await cluster.ask("dead_letter_sources", "dead")] == ["q"]
         await cluster.ask("delete", "dead")
-        assert (cluster.settings("q")[LIMIT], TARGET in cluster.settings("q")) == (UNLIMITED, False)
         await cluster.send("q", [1])
-        for _ in range(3):
-            assert len(await cluster.receive("q", hidden_s=0)) == 1
-        await cluster.create("dead")
         await cluster.fail("q")
-        assert await cluster.drain("dead") == [1]
-
-        # The dead-letter queue is gone, and the source's settings still name it.
-        monkeypatch.setattr(QueueTopics, "_is_outdated", lambda *_: False)
-        await cluster.ask("delete", "dead")
-        await cluster.send("q", [2])
-        await cluster.receive("q", hidden_s=0)
-        await cluster.world.sleep_ms(3_000)
-        assert "sqs.dead" not in cluster.image().topic_ids
+        await cluster.world.sleep_ms(1_000)
+        assert "sqs.dead" not in cluster.image().topic_ids and "dlq.sqs.q" in cluster.image().topic_ids
         await cluster.create("dead")
-        await cluster.world.sleep_ms(2_000)
+        await cluster.send("q", [2])
+        await cluster.fail("q")
         assert await cluster.drain("dead") == [2]
 
     CloudCluster(brokers=1).run(scenario)

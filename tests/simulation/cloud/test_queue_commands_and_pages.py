@@ -103,7 +103,13 @@ def test_the_commands_work_alike_for_every_protocol(play, capsys, name, holder, 
         assert "paused" in await said(queue.lag)
         with pytest.raises(errors.InvalidRequest, match="not empty"):
             await said(queue.delete)
-        assert "purged 2 records" in await said(queue.purge)
+        (found,) = await client.admin.queues.find(name)
+        for command in (queue.purge, dlq.purge):  # the script's own queue of this name may have been deleted
+            with pytest.raises(errors.InvalidRequest, match="only by the name of its group") as refusal:
+                await command(TABLE, name, yes=True)
+            assert f"purge {found.group} --yes" in refusal.value.hint
+        await queue.purge(TABLE, found.group)
+        assert "purged 2 records" in capsys.readouterr().out
         assert await values(queue.peek) == []
         await said(queue.delete)
         assert await client.admin.queues.find(name) == []

@@ -137,7 +137,7 @@ async def test_amqp_dead_letters_return_to_their_own_queue_as_they_were_publishe
         assert message.properties == {"correlation_id": "c-1", "headers": {"attempt": 7, "dlq.redrive-count": count}}
         await asyncio.sleep(1)
     assert await bodies(client, "other") == []
-    assert (await client.dead_letters.purge("amqp.dead")).count == 2
+    assert (await client.dead_letters.purge("amqp.dead", topic="amqp.dead")).count == 2
     assert await bodies(client, "dead") == [b"not a dead letter"]
 
 
@@ -175,7 +175,7 @@ async def test_a_retry_that_waits_for_its_own_expiration_is_no_dead_letter(clust
     death = {"queue": "jobs", "reason": "rejected", "exchange": "", "routing-keys": ["jobs"], "count": 1}
     for body, expiration in ((b"retry", {"expiration": "600000"}), (b"dead", {})):
         await client.admin.routing.publish("", "dead", body, properties={"headers": {"x-death": [death]}, **expiration})
-    assert (await client.dead_letters.purge("amqp.jobs")).count == 1
+    assert (await client.dead_letters.purge("amqp.jobs", topic="amqp.dead")).count == 1
     assert await bodies(client, "dead") == [b"retry"]
 
 

@@ -3,7 +3,6 @@
 import asyncio
 from unittest import mock
 
-import pytest
 from support.sim.backups import folder
 from support.sim.cloud_queues import CloudCluster
 
@@ -91,15 +90,25 @@ def test_messages_return_while_a_batch_waits_for_the_dead_letter_queue():
     CloudCluster(brokers=1).run(scenario)
 
 
-@pytest.mark.parametrize("is_removed", [True, False])
-def test_a_batch_returns_when_its_dead_letter_queue_is_deleted(is_removed):
+def test_a_batch_returns_when_its_dead_letter_queue_is_deleted():
     async def scenario(cluster):
         with unwritable(cluster):
             await exhaust(cluster, 5)
-            if is_removed:
-                await cluster.alter("q", redrive=None)
+            await cluster.alter("q", redrive=None)
             await cluster.ask("delete", "dead")
         assert await outcome(cluster) == (list(range(5)), [])
+
+    CloudCluster(brokers=1).run(scenario)
+
+
+def test_a_batch_is_parked_when_the_policy_outlasts_its_dead_letter_queue():
+    async def scenario(cluster):
+        with unwritable(cluster):
+            await exhaust(cluster, 5)
+            await cluster.ask("delete", "dead")
+        await cluster.world.sleep_ms(3_000)
+        async with cluster.world.connect(cluster.world.driver) as client:
+            assert [int(one.record.value) async for one in client.dead_letters.read("sqs.q")] == list(range(5))
 
     CloudCluster(brokers=1).run(scenario)
 
@@ -153,6 +162,7 @@ def test_a_message_that_the_log_has_lost_does_not_return():
             async with cluster.world.connect(cluster.world.driver) as client:
                 await client.admin.delete_records({("sqs.q", 0): 3})
             await cluster.world.sleep_ms(2_000)
+            await cluster.alter("q", redrive=None)
             await cluster.ask("delete", "dead")
         assert await outcome(cluster) == ([3, 4], [])
         assert await cluster.counts("q") == (0, 0, 0)

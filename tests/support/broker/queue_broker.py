@@ -21,6 +21,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.typed_records import Unpacker
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.group_config import dead_letter_topic
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import PartitionRecord, TopicRecord
 from logcluster.core.queues.deliveries import Refusal, Settlement
@@ -143,6 +144,9 @@ class Letters:
 
     def is_deleted(self, topic: str, topic_id: TopicId) -> bool:
         return topic_id != self.topic_id
+
+    def name_for(self, group: str, policy: QueuePolicy, source_topic: str) -> str:
+        return dead_letter_topic(group, policy)
 
     async def find(self, topic: str, origin_partition: int, group: str) -> DeadLetterTarget:
         self.names.append(topic)

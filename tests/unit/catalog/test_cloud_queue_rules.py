@@ -168,9 +168,7 @@ def test_a_late_alteration_does_not_reach_a_later_queue_of_the_same_name(rules):
 
 def test_a_missing_dead_letter_queue_stops_only_changes_of_the_policy(rules):
     dead, source = create(rules, "dead"), create(rules, "q", redrive=Redrive("dead", 2))
-    rules.state.unchecked.clear()
     rules.delete_queue(dead, None)
-    assert list(rules.state.unchecked) == ["sqs.q"]
     change(rules, source, Alter({"delay_s": 1, "redrive": Redrive("dead", 2)}))
     with pytest.raises(errors.InvalidRequest, match="does not exist"):
         change(rules, source, Alter({"redrive": Redrive("dead", 3)}))

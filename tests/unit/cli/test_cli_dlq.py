@@ -114,11 +114,6 @@ def test_dead_letters_that_arrive_during_a_prompt_are_left(letters, monkeypatch,
     assert " 2 dead letters of workers" in run(verb, "workers").output and len(held) == 3
 
 
-def test_a_purge_refuses_a_filter_that_an_unset_variable_has_emptied(letters):
-    assert run("purge", "workers", "--where", "error=", "--yes").exit_code == 2
-    assert letters.calls == []
-
-
 async def test_a_standby_topic_does_not_hide_the_hint_for_a_mistyped_group(capsys):
     admin = AsyncMock(**{"queues.list.return_value": [], "groups.list.return_value": []})
     admin.list_topics.return_value = {"old": SimpleNamespace(is_read_only=True)}
@@ -172,7 +167,7 @@ def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:
     options = {"where": {"error": "Timeout"}, "only_group": False, "to": None, "rate": 2.5}
     assert letters.calls == [
         ("redrive", "workers", {**options, "topic": None, "dry_run": True}),
-        ("redrive", "workers", {**options, "topic": "dlq.workers", "dry_run": False}),
+        ("redrive", "workers", {**options, "topic": None, "dry_run": False}),
     ]
     assert "redrove 5 dead letters of workers: 4 to jobs, 1 to mails" in result.output
     assert "2 dead letters skipped: old-0 does not exist" in result.output

@@ -10,7 +10,7 @@ from logcluster.apps.backup.state.sections import ReadSection, read_metadata, re
 from logcluster.core.coordinators.groups.records import OffsetRecord
 from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.queues.records import StateRecord
-from logcluster.core.metadata.group_config import dead_letter_topic, queue_policy
+from logcluster.core.metadata.group_config import dead_letter_topic, parking_topic, queue_policy
 from logcluster.core.metadata.records import GroupConfigRecord, MetadataRecord
 from logcluster.model.ids import TopicId
 from logcluster.wire.group_records import GroupRecordCodec
@@ -40,7 +40,8 @@ async def groups_in(records: AsyncIterable[Any], topic_ids: Collection[TopicId])
 def topics_of(groups: Iterable[str], metadata: Iterable[MetadataRecord]) -> set[str]:
     """The names of the groups' dead-letter topics, which need not exist."""
     settings = group_settings(metadata)
-    return {dead_letter_topic(group, queue_policy(settings.get(group, {}))) for group in groups}
+    named = {group: dead_letter_topic(group, queue_policy(settings.get(group, {}))) for group in groups}
+    return {*named.values(), *(parking_topic(group, topic) for group, topic in named.items())}
 
 
 async def dead_letter_topics(read_section: ReadSection, topics: Collection[str]) -> set[str]:

@@ -205,19 +205,6 @@ async def test_a_record_that_is_too_large_stays_and_the_others_go_past() -> None
 
 
 @in_virtual_time
-async def test_a_letter_that_fails_again_stays_where_it_is() -> None:
-    async with QueueBroker(dead_letter_topic="jobs") as bench:
-        bench.produce(b"a")
-        await bench.join()
-        await bench.take()
-        await bench.settle("w1", 0, kind="reject")
-        await bench.pass_time(1_000)
-        assert bench.letters.sent == []
-        assert bench.keeper.writes[-1].progress.start_offset == 1
-        assert bench.keeper.writes[-1].removed_offsets == (0,)
-
-
-@in_virtual_time
 async def test_a_deleted_record_makes_no_letter() -> None:
     async with QueueBroker() as bench:
         bench.produce(b"a")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
@@ -12,8 +13,8 @@ from logcluster.apps.console.pages.dead_letters.plans import Plan, Settlement
 from logcluster.apps.console.pages.dead_letters.scans import Scan, Scans
 from logcluster.apps.console.pages.queue_names import name_of
 from logcluster.client.redrive.letter_queues import LetterQueue
-from logcluster.client.redrive.locations import NO_DEAD_LETTER_QUEUE, locate
-from logcluster.model.errors import InvalidRequest, TopicAuthorizationFailed
+from logcluster.client.redrive.locations import NO_DEAD_LETTER_QUEUE, locate_all, topic_of
+from logcluster.model.errors import GroupAuthorizationFailed, InvalidRequest, TopicAuthorizationFailed
 from logcluster.model.names import check_topic_name
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.record.dead_letters import SETTLED_HEADER
@@ -80,7 +81,7 @@ async def find_source(ctx: Context, group: str, *, wait_ms: int = SCAN_WAIT_MS) 
         check_topic_name(named)
     await name_of(ctx, group)
     try:
-        found = await locate(ctx.client.admin, group, named or None, is_source=True)
+        found = await _first_with_letters(ctx, group, named or None)
     except InvalidRequest as error:
         if error.facts.get("reason") != NO_DEAD_LETTER_QUEUE:
             raise
@@ -95,6 +96,16 @@ async def find_source(ctx: Context, group: str, *, wait_ms: int = SCAN_WAIT_MS) 
                 hint=f"ask an administrator for the read permission on that {noun}",
             )
     return Source(topic, await state_of(ctx).scans.current(group, topic, holder, wait_ms=wait_ms))
+
+
+async def _first_with_letters(ctx: Context, group: str, topic: str | None) -> str | LetterQueue:
+    places = await locate_all(ctx.client.admin, group, topic, is_source=True)
+    if len(places) > 1:
+        with suppress(TopicAuthorizationFailed, GroupAuthorizationFailed):
+            listings = await ctx.client.dead_letters.groups(topics=[topic_of(place) for place in places])
+            filled = {one.topic for one in listings if one.undecided_count and one.group in (group, one.topic)}
+            return next((place for place in places if topic_of(place) in filled), places[0])
+    return places[0]
 
 
 async def missing_rights(ctx: Context, source: Source, *, to_purge: bool) -> list[str]:
