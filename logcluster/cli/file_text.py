@@ -1,7 +1,7 @@
 """Handles byte order marks, UTF-16 and carriage returns in text files that other programs wrote.
 
-An encoding that a file declares in its first bytes is honored and reported. All other input passes unchanged, including
-text in legacy code pages, because records are bytes.
+An encoding that a file declares in its first bytes is honored and reported. Other input passes unchanged, including
+text in legacy code pages, because records are bytes. Only UTF-16 without a mark is refused.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ async def as_utf8(chunks: AsyncIterator[bytes], say: Say, unmarked: str | None =
         say("removed the byte order mark at the start of the input; use --raw to keep it in the first record")
         first = first[len(codecs.BOM_UTF8) :]
     else:
-        _warn_of_unmarked_utf16(first, say)
+        _refuse_unmarked_utf16(first)
     if first:
         yield first
     async for chunk in chunks:
@@ -154,13 +154,13 @@ def _decodes(data: bytes, encoding: str) -> bool:
     return True
 
 
-def _warn_of_unmarked_utf16(first: bytes, say: Say) -> None:
+def _refuse_unmarked_utf16(first: bytes) -> None:
     sample = first[:_SAMPLE_BYTES]
     for name, pattern in _UNMARKED_UTF16.items():
         if pattern.fullmatch(sample[: len(sample) // 2 * 2]):
-            say(
-                f"the input looks like {name} without a byte order mark, and its bytes are sent unchanged; "
-                f"if it is text, convert it with `iconv -f {name} -t UTF-8`"
+            raise InputRefused(
+                f"the input looks like {name} without a byte order mark",
+                hint=f"if it is text, use --encoding {name.lower().replace('16', '16-')}; for binary data, use --raw",
             )
 
 

@@ -12,9 +12,9 @@ import typer
 
 from logcluster.cli.command import Settings, command
 from logcluster.cli.data.csv_records import CsvOptions, columns_option, delimiter_option
-from logcluster.cli.data.input_records import JSON_LINE_BYTES_MAX, JsonReader, LineReader, ReadRecord
+from logcluster.cli.data.input_records import JSON_LINE_BYTES_MAX, JsonLinesReader, JsonReader, LineReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX
-from logcluster.cli.file_text import CarriageReturns, Say, encoding_option
+from logcluster.cli.file_text import CarriageReturns, encoding_option
 from logcluster.cli.output import note
 from logcluster.cli.positions import PositionKind, position, say_local_day, time_ms
 from logcluster.cli.values import duration_ms, header_pairs, separator_bytes
@@ -36,6 +36,7 @@ class InputFormat(StrEnum):
     """The format of the input."""
 
     LINE = "line"
+    JSONL = "jsonl"
     JSON = "json"
     CSV = "csv"
 
@@ -57,6 +58,7 @@ def register(app: typer.Typer) -> None:
         "produce",
         example="seq 1000 | logcluster produce orders\n"
         "logcluster produce orders lines.txt --key-separator : --header source=import\n"
+        "logcluster produce orders orders.jsonl --format jsonl\n"
         "logcluster produce orders orders.csv --format csv --key-column id\n"
         "logcluster produce orders --format json < backup.jsonl",
     )(produce_command)
@@ -72,13 +74,14 @@ def register(app: typer.Typer) -> None:
 
 FileArgument = Annotated[Path | None, typer.Argument(metavar="FILE", help="Input file. [default: standard input]")]
 InputFormatOption = Annotated[
-    InputFormat,
+    InputFormat | None,
     typer.Option(
         "-f",
         "--format",
         help=(
-            "Input format. With `line`, each line is a value. With `json`, each line is an object as printed by "
-            "`consume -o json`. With `csv`, each row becomes a JSON object of strings, named by the first row."
+            "Input format. With `line`, each line is a value. With `jsonl`, each line is a value that must be JSON. "
+            "With `json`, each line is an object as printed by `consume -o json`. With `csv`, each row becomes a JSON "
+            "object of strings, named by the first row. [default: line, or jsonl for a .jsonl or .ndjson file]"
         ),
     ),
 ]
@@ -118,6 +121,10 @@ ColumnsOption = Annotated[
         help="With --format csv, the column names for input without a header, such as id,name.",
     ),
 ]
+HasHeaderOption = Annotated[
+    bool,
+    typer.Option("--has-header", help="With --format csv, take the first row as the header even if it has numbers."),
+]
 SkipLinesOption = Annotated[
     int | None,
     typer.Option(
@@ -143,7 +150,8 @@ RawOption = Annotated[
     bool,
     typer.Option(
         "--raw",
-        help="Send the input bytes unchanged: keep a byte order mark, do not convert UTF-16, and print no notices.",
+        help="Send the input bytes unchanged: keep blank lines and a byte order mark, do not convert UTF-16, and "
+        "print no notices.",
     ),
 ]
 AcksOption = Annotated[
@@ -214,12 +222,13 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     settings: Settings,
     topic: TopicArgument,
     file: FileArgument = None,
-    input_format: InputFormatOption = InputFormat.LINE,
+    input_format: InputFormatOption = None,
     key: Annotated[str | None, typer.Option("-k", "--key", help="Key for every record.")] = None,
     key_separator: KeySeparatorOption = None,
     key_column: KeyColumnOption = None,
     delimiter: DelimiterOption = None,
     columns: ColumnsOption = None,
+    has_header: HasHeaderOption = False,
     skip_lines: SkipLinesOption = None,
     encoding: EncodingOption = None,
     headers: HeaderOption = None,
@@ -258,15 +267,20 @@ async def produce_command(  # noqa: PLR0913  (one per option)
     notices = Notices(settings)
     if raw and encoding is not None:
         raise typer.BadParameter("--encoding and --raw cannot be combined")
+    if input_format is None:
+        input_format = InputFormat.LINE if raw or tombstone or key_separator is not None else _format_of(file)
     parser: ReadRecord | CsvOptions
     if input_format is InputFormat.CSV:
         others = {"--key-separator": key_separator, "--tombstone": tombstone or None, "--raw": raw or None}
         _refuse_given(others | {"--keep-partitions": keep_partitions or None}, "cannot be combined with --format csv")
         if key is not None and key_column is not None:
             raise typer.BadParameter("--key and --key-column cannot be combined")
+        if has_header and columns is not None:
+            raise typer.BadParameter("--has-header and --columns cannot be combined; skip a header with --skip-lines")
         parser = CsvOptions(
             delimiter=None if delimiter is None else delimiter_option(delimiter),
             columns=None if columns is None else columns_option(columns),
+            has_header=has_header,
             skipped_line_count=skip_lines or 0,
             key_column=key_column,
             key=None if key is None else os.fsencode(key),
@@ -275,22 +289,17 @@ async def produce_command(  # noqa: PLR0913  (one per option)
         )
     else:
         others = {"--key-column": key_column, "--delimiter": delimiter, "--columns": columns}
-        _refuse_given(others | {"--skip-lines": skip_lines}, "requires --format csv")
+        _refuse_given(
+            others | {"--skip-lines": skip_lines, "--has-header": has_header or None}, "requires --format csv"
+        )
         parser = record_reader(
             input_format,
-            notices.say,
             headers=headers,
             partition=partition,
             key=key,
             key_separator=key_separator,
             tombstone=tombstone,
             keep_partitions=keep_partitions,
-        )
-    is_by_line = input_format is InputFormat.LINE and not raw
-    if is_by_line and file is not None and file.suffix.lower() in {".csv", ".tsv"}:
-        notices.say(
-            "each line is sent as it is, including a header, and a quoted line break splits its row; to send each row "
-            "as a JSON object, use --format csv"
         )
     options = ProduceOptions(
         topic=topic,
@@ -300,11 +309,27 @@ async def produce_command(  # noqa: PLR0913  (one per option)
         notices=notices,
         is_raw=raw,
         carriage_returns=carriage_returns(input_format, is_crlf=crlf, is_raw=raw),
+        sends_blank_lines=input_format is InputFormat.LINE and (raw or (tombstone and key is not None)),
         line_bytes_max=JSON_LINE_BYTES_MAX if input_format is InputFormat.JSON else LINE_BYTES_MAX,
         producer=producer,
         timing=_timing(delay, deliver_at, ttl) | ({} if priority is None else {"priority": priority}),
     )
     await produce(settings, options)
+
+
+def _format_of(file: Path | None) -> InputFormat:
+    """The default format.
+
+    Raises:
+        typer.BadParameter: the file is a table, whose header and quoted line breaks would become records.
+    """
+    suffix = "" if file is None else file.suffix.lower()
+    if suffix in {".csv", ".tsv"}:
+        raise typer.BadParameter(
+            f"a {suffix} file needs a format: --format csv sends each row as a JSON object, and --format line sends "
+            "each line as it is, including a header"
+        )
+    return InputFormat.JSONL if suffix in {".jsonl", ".ndjson"} else InputFormat.LINE
 
 
 def _refuse_given(options: Mapping[str, object], reason: str) -> None:
@@ -339,14 +364,13 @@ def carriage_returns(input_format: InputFormat, *, is_crlf: bool, is_raw: bool) 
     """
     if is_crlf and is_raw:
         raise typer.BadParameter("--crlf and --raw cannot be combined")
-    if is_crlf or input_format is InputFormat.JSON:
+    if is_crlf or input_format in {InputFormat.JSON, InputFormat.JSONL}:
         return CarriageReturns.REMOVED
     return CarriageReturns.KEPT if is_raw else CarriageReturns.NOTICED
 
 
 def record_reader(
     input_format: InputFormat,
-    say: Say,
     *,
     headers: list[str] | None,
     partition: int | None,
@@ -366,9 +390,13 @@ def record_reader(
             raise typer.BadParameter("--key, --key-separator and --tombstone cannot be combined with --format json")
         if keep_partitions and partition is not None:
             raise typer.BadParameter("--partition and --keep-partitions cannot be combined")
-        return JsonReader(headers=pairs, partition=partition, is_partition_kept=keep_partitions, say=say)
+        return JsonReader(headers=pairs, partition=partition, is_partition_kept=keep_partitions)
     if keep_partitions:
         raise typer.BadParameter("--keep-partitions requires --format json")
+    if input_format is InputFormat.JSONL:
+        others = {"--key-separator": key_separator, "--tombstone": tombstone or None}
+        _refuse_given(others, "cannot be combined with --format jsonl")
+        return JsonLinesReader(key=None if key is None else os.fsencode(key), headers=pairs, partition=partition)
     if key is not None and key_separator is not None:
         raise typer.BadParameter("--key and --key-separator cannot be combined")
     return LineReader(

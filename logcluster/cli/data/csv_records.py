@@ -20,7 +20,7 @@ import typer
 
 from logcluster.cli.data.input_records import Headers, InputRecord, excerpt
 from logcluster.cli.data.lines import LINE_BYTES_MAX
-from logcluster.cli.file_text import InputRefused, Say
+from logcluster.cli.file_text import InputRefused
 from logcluster.cli.values import unescape
 from logcluster.model.limits import MIB
 
@@ -53,6 +53,8 @@ class CsvOptions:
     """If None, it is detected."""
     columns: tuple[str, ...] | None = None
     """The column names. If None, the first row has them."""
+    has_header: bool = False
+    """Whether the first row is the header even if it looks like data."""
     skipped_line_count: int = 0
     key_column: str | None = None
     key: bytes | None = None
@@ -155,15 +157,10 @@ class _RowParser:
 
 
 class CsvReader:
-    """Reads the lines of one input. Its methods raise `InputRefused`, with the line, at the first invalid row.
+    """Reads the lines of one input. Its methods raise `InputRefused`, with the line, at the first invalid row."""
 
-    Args:
-        say: Called with notices about the input.
-    """
-
-    def __init__(self, options: CsvOptions, say: Say) -> None:
+    def __init__(self, options: CsvOptions) -> None:
         self._options = options
-        self._say = say
         self._delimiter = options.delimiter
         """The delimiter that was given or detected. It stays None for a single column."""
         self._line_count = 0
@@ -270,10 +267,12 @@ class CsvReader:
                 f"--key-column {key_column!r} is not one of the columns: {excerpt(names, length_max=500)}",
                 "column names are case-sensitive" + (f"; {_TITLE_HINT}" if number else ""),
             )
-        if number and (numeric := next(filter(_NUMBER.fullmatch, names), None)):
-            self._say(
-                f"line {number} is used as the column names, although {excerpt(numeric)} is a number; for input "
-                "without a header, use --columns"
+        is_header = self._options.has_header or key_column is not None
+        if number and not is_header and (numeric := next(filter(_NUMBER.fullmatch, names), None)):
+            raise _refusal(
+                number,
+                f"the row would be taken as the column names, but {excerpt(numeric)} is a number",
+                "for input without a header, use --columns; if this row is the header, use --has-header",
             )
         self._names, self._names_line = names, number
         self._unnamed = [index for index, name in enumerate(names) if not name]

@@ -1,4 +1,4 @@
-"""Parses an input line into a record: a value with an optional key, or an object as `consume -o json` prints it.
+"""Parses an input line into a record: a value with an optional key, a JSON value, or what `consume -o json` prints.
 
 Invariant: parsing the output of `json_lines.json_line` reproduces the key, value, headers and timestamp exactly, and
 distinguishes absent values from empty ones.
@@ -7,12 +7,13 @@ distinguishes absent values from empty ones.
 from __future__ import annotations
 
 import base64
+import codecs
 import json
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, NoReturn
 
-from logcluster.cli.file_text import InputRefused, Say
+from logcluster.cli.file_text import InputRefused
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB
 from logcluster.model.printable import printable
 
@@ -38,8 +39,8 @@ class InputRecord(NamedTuple):
     timestamp_ms: int | None = None
 
 
-ReadRecord = Callable[[bytes], InputRecord | None]
-"""Reads a line; None: there is no record on it. Raises `InputRefused` without the line's number."""
+ReadRecord = Callable[[bytes], InputRecord]
+"""Reads a line. Raises `InputRefused` without the line's number."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,6 +62,15 @@ class LineReader:
         return InputRecord(None if self.is_empty_null and not value else value, key, self.headers, self.partition)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JsonLinesReader(LineReader):
+    """Takes each line as a value, after checking that it is JSON."""
+
+    def __call__(self, line: bytes) -> InputRecord:
+        _parsed(line, _CHECKER, hint="each line must be one JSON value, as printed by `jq -c`; or use --format line")
+        return InputRecord(line, self.key, self.headers, self.partition)
+
+
 class JsonReader:
     """Parses each line as an object with the fields of `consume -o json`. Only `value` is required.
 
@@ -68,30 +78,24 @@ class JsonReader:
         headers: Headers to append to those of every record.
         partition: The partition for all records. If None, the key decides.
         is_partition_kept: Whether each record goes to the partition in its `partition` field.
-        say: Called once for each unknown field.
     """
 
-    def __init__(
-        self, *, headers: Headers, partition: int | None = None, is_partition_kept: bool = False, say: Say
-    ) -> None:
+    def __init__(self, *, headers: Headers, partition: int | None = None, is_partition_kept: bool = False) -> None:
         self._headers = headers
         self._partition = partition
         self._is_partition_kept = is_partition_kept
-        self._say = say
-        self._fields = set(_KNOWN_FIELDS)
 
-    def __call__(self, line: bytes) -> InputRecord | None:
-        if not line.strip():
-            return None
+    def __call__(self, line: bytes) -> InputRecord:
         document = _object(line)
-        if not self._fields.issuperset(document):
-            unknown = [name for name in document if name not in self._fields]
-            self._fields.update(unknown)
-            self._say(f"ignoring unknown fields: {', '.join(map(repr, unknown))}")
         if "value" not in document and "value_base64" not in document:
             raise InputRefused(
                 "the value field is missing",
-                hint="to send each line as the value, omit --format json; otherwise add the field to each object",
+                hint="to send each line as the value, use --format jsonl; otherwise add the field to each object",
+            )
+        if not _KNOWN_FIELDS.issuperset(document):
+            raise InputRefused(
+                f"unknown fields would be lost: {excerpt(sorted(document.keys() - _KNOWN_FIELDS))}",
+                hint="to send each line as the value, use --format jsonl; otherwise rename or remove these fields",
             )
         partition = self._partition
         if self._is_partition_kept:
@@ -107,24 +111,35 @@ class JsonReader:
         )
 
 
-def _object(line: bytes) -> dict[str, object]:
+def _refuse_constant(name: str) -> NoReturn:
+    raise InputRefused(f"invalid JSON: {name} is not a number", hint="write null or a string instead")
+
+
+_DECODER: Final = json.JSONDecoder()
+_CHECKER: Final = json.JSONDecoder(parse_constant=_refuse_constant, parse_int=str, parse_float=str)
+
+
+def _parsed(line: bytes, decoder: json.JSONDecoder, *, hint: str) -> object:
+    if line.startswith(codecs.BOM_UTF8):
+        raise InputRefused("a byte order mark starts the line", hint="produce concatenated files one at a time")
     try:
-        document = json.loads(line.decode())
+        return decoder.decode(line.decode())
     except UnicodeDecodeError as error:
         raise InputRefused(
             f"byte {error.start + 1} is not UTF-8: {excerpt(line)}",
             hint="JSON must be UTF-8; name the input's encoding, as in --encoding cp1252",
         ) from error
-    except (json.JSONDecodeError, RecursionError) as error:
-        why = (
-            f"{error.msg} at character {error.pos + 1}"
-            if isinstance(error, json.JSONDecodeError)
-            else "nested too deeply"
-        )
-        raise InputRefused(
-            f"invalid JSON: {why}: {excerpt(line)}",
-            hint="each line must be one object, as printed by `consume -o json` or `jq -c`",
-        ) from error
+    except json.JSONDecodeError as error:
+        reason = f"{error.msg} at character {error.pos + 1}"
+    except RecursionError:
+        reason = "nested too deeply"
+    except ValueError:
+        reason = "a number is too long"
+    raise InputRefused(f"invalid JSON: {reason}: {excerpt(line)}", hint=hint)
+
+
+def _object(line: bytes) -> dict[str, object]:
+    document = _parsed(line, _DECODER, hint="each line must be one object, as printed by `consume -o json` or `jq -c`")
     if not isinstance(document, dict):
         raise InputRefused(
             f"expected a JSON object: {excerpt(line)}",

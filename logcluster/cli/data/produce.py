@@ -21,7 +21,7 @@ import typer
 from logcluster.cli.command import CommandFailed, ExitCode, Settings, exit_code_of
 from logcluster.cli.connection import open_client
 from logcluster.cli.data.csv_records import CsvOptions, CsvReader, Numbered
-from logcluster.cli.data.input_records import InputRecord, JsonReader, ReadRecord
+from logcluster.cli.data.input_records import InputRecord, JsonLinesReader, JsonReader, LineReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX, read_lines, size_bytes_of
 from logcluster.cli.file_text import CarriageReturns, InputRefused, Say
 from logcluster.cli.output import ProgressLine, note, print_json, progress
@@ -64,6 +64,7 @@ class ProduceOptions:
     is_raw: bool = False
     """The input is bytes: nothing is noticed about it."""
     carriage_returns: CarriageReturns = CarriageReturns.NOTICED
+    sends_blank_lines: bool = False
     line_bytes_max: int = LINE_BYTES_MAX
     encoding: str | None = None
     producer: dict[str, Any] = field(default_factory=dict)
@@ -81,6 +82,7 @@ class Tally:
     unknown: int = 0
     """Of the failed: those that may have been written."""
     line_count: int = 0
+    has_blank_line: bool = False
     size_bytes: int = 0
     first_error: LogClusterError | None = None
     first_failed_line: int = 0
@@ -128,7 +130,7 @@ async def produce(settings: Settings, options: ProduceOptions) -> None:
     """
     try:
         total_bytes = size_bytes_of(options.path)
-        if isinstance(options.parser, CsvOptions) and options.path is not None and total_bytes:
+        if isinstance(options.parser, CsvOptions | JsonLinesReader) and options.path is not None and total_bytes:
             await _check_whole_file(options, total_bytes)
     except OSError as error:
         raise CommandFailed(f"cannot read {options.path}: {error.strerror}") from error
@@ -186,7 +188,7 @@ async def _read_records(options: ProduceOptions, tally: Tally, say: Say) -> Asyn
     rows = None
     parse: Callable[[list[bytes]], Iterator[Numbered]]
     if isinstance(parser, CsvOptions):
-        rows = CsvReader(parser, say)
+        rows = CsvReader(parser)
         parse, say = rows.feed, _ignore  # CSV is always text, so its conversion needs no notice
     else:
         parse = partial(_records_on, parse=parser, options=options, tally=tally)
@@ -195,7 +197,7 @@ async def _read_records(options: ProduceOptions, tally: Tally, say: Say) -> Asyn
         say=None if options.is_raw else say,
         size_bytes_max=options.line_bytes_max,
         encoding=options.encoding,
-        translates_endings=isinstance(parser, CsvOptions | JsonReader),
+        translates_endings=isinstance(parser, CsvOptions | JsonReader | JsonLinesReader),
     )
     async with aclosing(lines):
         async for some in lines:
@@ -212,7 +214,7 @@ def _ignore(notice: str) -> None:
 
 
 async def _check_whole_file(options: ProduceOptions, total_bytes: int) -> None:
-    """Read a file without sending it, so that a corrected run does not repeat the rows before a mistake.
+    """Read a file without sending it, so that a corrected run does not repeat the records before a mistake.
 
     Raises:
         CommandFailed: The file is invalid.
@@ -260,6 +262,11 @@ def _records_on(lines: list[bytes], parse: ReadRecord, options: ProduceOptions, 
     """
     for line in lines:
         tally.line_count += 1
+        if (not line or line.isspace()) and not options.sends_blank_lines:
+            if not tally.has_blank_line and type(parse) is LineReader:  # in the JSON formats, it cannot be a value
+                options.notices.say(f"skipping blank lines, first line {tally.line_count}; use --raw to send them")
+            tally.has_blank_line = True
+            continue
         text = line
         if line[-1:] == b"\r" and options.carriage_returns is not CarriageReturns.KEPT:
             if options.carriage_returns is CarriageReturns.REMOVED:
@@ -275,8 +282,7 @@ def _records_on(lines: list[bytes], parse: ReadRecord, options: ProduceOptions, 
         except InputRefused as error:
             message = f"line {tally.line_count}: {error.message}"
             raise InputRefused(message, hint=error.hint, line=tally.line_count) from error
-        if record is not None:
-            yield tally.line_count, record
+        yield tally.line_count, record
 
 
 def _is_taken(producer: Producer, options: ProduceOptions, line: int, record: InputRecord, tally: Tally) -> bool:

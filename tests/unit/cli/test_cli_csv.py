@@ -109,7 +109,7 @@ def test_rows_are_the_same_however_the_file_was_saved(
 )
 def test_what_the_csv_module_writes_is_read_back(table: list[list[str]], delimiter: str, step: int) -> None:
     lines = saved([["x", "y"], *table], delimiter=delimiter).encode().split(b"\n")[:-1]
-    reader = CsvReader(CsvOptions(), pytest.fail)
+    reader = CsvReader(CsvOptions())
 
     found = [one for first in range(0, len(lines), step) for one in reader.feed(lines[first : first + step])]
 
@@ -159,7 +159,8 @@ def test_unusual_files(cluster: FakeCluster, run: Run, data: str | bytes, option
         ("Report\na;b\n1;2\n", "line 2: the row seems to have several fields", "--skip-lines"),
         ("a,b\n1,2\n\ufeffa,b\n", "line 3: the row repeats the header on line 1", "one at a time"),
         ("a,b\n1,2\n3,ü\n".encode("cp1252"), "line 3: byte 3 is not UTF-8", "--encoding cp1252"),
-        ("a,b\n1,2\n".encode("utf-16-le"), "line 1: the text contains a null byte", "--encoding utf-16-le"),
+        ("a,b\n1,2\n".encode("utf-16-le"), "looks like UTF-16LE", "--encoding utf-16-le"),
+        ("a,b\n1,\0\n", "line 2: the text contains a null byte", "--encoding utf-16-le"),
         (b"PK\x03\x04\x14\0", "not CSV, but an Excel workbook", "save it as CSV"),
     ],
 )
@@ -175,7 +176,7 @@ def test_a_doubtful_file_is_refused_before_anything_is_sent(
 def test_an_unclosed_quote_holds_no_more_than_a_record(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(csv_records, "LINE_BYTES_MAX", 100)
     with pytest.raises(InputRefused, match="line 2: a quote is not closed within 100 characters"):
-        list(CsvReader(CsvOptions(), pytest.fail).feed([b"a,b", b'1,"x', *[b"2,y"] * 50]))
+        list(CsvReader(CsvOptions()).feed([b"a,b", b'1,"x', *[b"2,y"] * 50]))
 
 
 def test_a_column_is_the_key_and_stays_in_the_value(cluster: FakeCluster, run: Run) -> None:
@@ -187,12 +188,19 @@ def test_a_column_is_the_key_and_stays_in_the_value(cluster: FakeCluster, run: R
     assert 'is not one of the columns: ["id", "name"]' in run("id,name\n1,a\n", "--key-column", "ID").stderr
 
 
-def test_a_header_that_looks_like_data_is_pointed_out_once(run: Run) -> None:
-    assert run("1001,Ann\n1002,Bo\n").stderr.count("for input without a header, use --columns") == 1
+def test_a_first_row_that_looks_like_data_is_a_header_only_on_request(cluster: FakeCluster, run: Run) -> None:
+    shown = run("name,2026\nAnn,7\n")
+    assert shown.exit_code == 1 and "use --columns" in shown.stderr and not stored(cluster)
+    for options in (["--has-header"], ["--key-column", "name"]):
+        assert run("name,2026\nAnn,7\n", *options).exit_code == 0
+    assert [record.value for record in stored(cluster)] == [b'{"name":"Ann","2026":"7"}'] * 2
 
 
-def test_a_csv_file_that_is_sent_by_lines_gets_a_notice(cluster: FakeCluster, run: Run) -> None:
-    assert "use --format csv" in run("a,b\n", "--format", "line").stderr
+def test_a_csv_file_is_sent_by_lines_only_on_request(cluster: FakeCluster, tmp_path: Path) -> None:
+    (path := tmp_path / "orders.csv").write_text("a,b\n")
+    shown = CliRunner().invoke(app, ["produce", "t", str(path)])
+    assert shown.exit_code == 2 and "needs a format" in shown.stderr
+    assert CliRunner().invoke(app, ["produce", "t", str(path), "--format", "line"]).exit_code == 0
     assert [record.value for record in stored(cluster)] == [b"a,b"]
 
 

@@ -54,7 +54,7 @@ def test_json_with_properties_is_produced_again_exactly() -> None:
     for record in (amqp_record(headers={"a": b"\xff", "note": HOSTILE}), mqtt_record(correlation_data=b"\xff")):
         line = decoded_json_line(record)
         assert json.loads(line)["properties"]["protocol"] and line.decode().removesuffix("\n").isprintable()
-        assert JsonReader(headers=[], say=pytest.fail)(line)[:3] == (record.value, record.key, record.headers)
+        assert JsonReader(headers=[])(line)[:3] == (record.value, record.key, record.headers)
 
 
 def test_absent_key_and_value_are_empty_and_have_length_minus_one() -> None:

@@ -89,6 +89,60 @@ def test_carriage_returns_stay_and_are_spoken_of_once(cluster: FakeCluster, tmp_
     assert "use --crlf to remove it" in shown.stderr
 
 
+@pytest.mark.parametrize(
+    ("options", "stored"),
+    [
+        ([], [b"a", b"b"]),
+        (["-K", ":", "-Z"], [b"a", b"b"]),
+        (["--raw"], [b"a", b"", b" \r", b"b", b""]),
+        (["-k", "k", "-Z", "--crlf"], [b"a", None, b" ", b"b", None]),
+    ],
+)
+def test_a_blank_line_is_a_record_only_on_request(
+    cluster: FakeCluster, tmp_path: Path, options: list[str], stored: list[bytes | None]
+) -> None:
+    shown = run(*options, data=b"a\n\n \r\nb\n\n", folder=tmp_path)
+
+    assert values(cluster) == stored
+    assert shown.stderr.count("skipping blank lines, first line 2") == (len(stored) == 2)
+
+
+JSON_LINES = ['{ "b": 1.10, "a":"Søren\u2028\\u00e9" }', "null", f" [{'9' * 5_000}, 1e999]"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r", "\n\n", "\r\n \r\n"])
+def test_json_lines_are_stored_as_they_are_written(
+    cluster: FakeCluster, tmp_path: Path, encoding: str, ending: str
+) -> None:
+    data = "".join(line + ending for line in JSON_LINES).encode(encoding)
+
+    assert run("--format", "jsonl", "-k", "k", "-H", "h=1", data=data, folder=tmp_path).exit_code == 0
+    assert records(cluster) == [(b"k", line.encode(), [("h", b"1")]) for line in JSON_LINES]
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        (b'{"id": 2', "invalid JSON"),
+        (b'{"id": 2},', "Extra data at character 10"),
+        (b'{"id": NaN}', "NaN is not a number"),
+        (b'"M\xfcller"', "byte 3 is not UTF-8"),
+        (b'\xef\xbb\xbf{"id": 2}', "byte order mark"),
+        pytest.param(b"[" * 200_000, "invalid JSON", id="deep"),
+    ],
+)
+@pytest.mark.parametrize(("name", "options"), [("input", ["--format", "jsonl"]), ("orders.JSONL", [])])
+def test_nothing_is_sent_from_a_file_with_a_line_that_is_not_json(
+    cluster: FakeCluster, tmp_path: Path, line: bytes, reason: str, name: str, options: list[str]
+) -> None:
+    (tmp_path / name).write_bytes(b'{"id": 1}\n\n' + line + b"\n")
+    shown = CliRunner().invoke(app, ["produce", "t", str(tmp_path / name), *options])
+
+    assert (shown.exit_code, values(cluster)) == (1, [])
+    assert "line 3: " in shown.stderr and reason in shown.stderr
+
+
 def test_text_in_a_legacy_code_page_passes_as_bytes(cluster: FakeCluster, tmp_path: Path) -> None:
     shown = run(data="Müller\n".encode("cp1252"), folder=tmp_path)
 
@@ -106,14 +160,13 @@ def test_raw_input_is_sent_byte_by_byte_and_without_a_word(cluster: FakeCluster,
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
-def test_utf_16_without_a_mark_is_sent_with_a_warning(cluster: FakeCluster, tmp_path: Path, encoding: str) -> None:
+def test_utf_16_without_a_mark_needs_its_encoding(cluster: FakeCluster, tmp_path: Path, encoding: str) -> None:
     shown = run(data=TEXT.encode(encoding), folder=tmp_path)
 
-    assert shown.exit_code == 0
-    assert values(cluster) == TEXT.encode(encoding).removesuffix(b"\n").split(b"\n")
-    name = encoding.upper().removesuffix("-LE").removesuffix("-BE") + encoding[-2:].upper()
-    assert f"looks like {name} without a byte order mark" in shown.stderr
-    assert f"iconv -f {name} -t UTF-8" in shown.stderr
+    assert (shown.exit_code, values(cluster)) == (1, [])
+    assert f"--encoding {encoding}" in shown.stderr
+    run("--encoding", encoding, "-K", ":", data=TEXT.encode(encoding), folder=tmp_path)
+    assert records(cluster) == EXPECTED
 
 
 @pytest.mark.parametrize(
@@ -276,11 +329,11 @@ def test_json_written_by_hand_needs_only_a_value(cluster: FakeCluster, tmp_path:
     assert records(cluster) == [(None, b"a", [("source", b"hand")]), (b"k", None, [("x", b"1"), ("source", b"hand")])]
 
 
-def test_fields_that_no_record_has_are_left_out_aloud(cluster: FakeCluster, tmp_path: Path) -> None:
+def test_fields_that_no_record_has_are_refused(cluster: FakeCluster, tmp_path: Path) -> None:
     shown = run("--format", "json", data=b'{"value": "a", "Key": "k"}\n' * 3, folder=tmp_path)
 
-    assert records(cluster) == [(None, b"a", [])] * 3
-    assert shown.stderr.count("ignoring unknown fields: 'Key'") == 1
+    assert (shown.exit_code, records(cluster)) == (1, [])
+    assert 'line 1: unknown fields would be lost: ["Key"]' in shown.stderr
 
 
 @pytest.mark.parametrize(
@@ -398,7 +451,7 @@ async def test_failure_is_noticed_while_the_input_gives_nothing(
     [
         (["--delay", "400d"], "next:  use a --delay or --deliver-at that is at most one year from now"),
         (["-p", "9"], "omit --partition"),
-        (["--format", "json"], "next:  to send each line as the value, omit --format json"),
+        (["--format", "json"], "next:  to send each line as the value, use --format jsonl"),
     ],
 )
 def test_advice_names_options(cluster, tmp_path, options, advice):

@@ -89,7 +89,7 @@ async def test_json_output_adds_fields_and_stays_lossless() -> None:
         "value_decoded": {"n": 64},
     }
     assert b"\xc2\x9b" not in lines[1]
-    read = JsonReader(headers=[], say=pytest.fail)
+    read = JsonReader(headers=[])
     assert [(record.key, record.value) for record in map(read, lines) if record] == RECORDS
 
 
