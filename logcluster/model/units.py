@@ -17,7 +17,7 @@ _TIME_UNITS: Final = (
     (604_800_000, "w", "week"),
 )
 _UNITS_MS: Final = {name: unit_ms for unit_ms, short, word in _TIME_UNITS for name in (short, word, f"{word}s")}
-_UNITS_BYTES: Final = {"": 1, "b": 1} | {
+_UNITS_BYTES: Final[dict[str, int]] = {"": 1, "b": 1} | {
     prefix + suffix: base**power
     for power, prefix in enumerate("kmgt", 1)
     for suffix, base in (("", 1000), ("b", 1000), ("i", 1024), ("ib", 1024))

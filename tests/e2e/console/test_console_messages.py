@@ -236,7 +236,8 @@ async def test_the_form_writes_exactly_what_was_asked(console, client):
             ({"value": "kept?", "value_format": "base64"}, "not valid base64"),
             ({"headers": "a: b"}, "Line 1"),
             ({"partition": "2"}, "from 0 to 1"),
-            ({"delay": "soon"}, "such as 30s"),
+            ({"delay": "soon"}, "is not a duration"),
+            ({"delay": "6M"}, "minutes, months or millions"),
             ({"key": "k", "key_format": "empty"}, "not empty"),
         ]:
             response = await visitor.submit("/topics/by-hand/produce", {"value": "kept?", **fields})
