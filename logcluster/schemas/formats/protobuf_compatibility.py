@@ -11,14 +11,17 @@ from logcluster.schemas.formats.limits import Budget
 from logcluster.schemas.formats.protobuf_text import messages_of, oneof_index, type_name
 
 _Field = FieldDescriptorProto
-_INTERCHANGEABLE: Final = (
-    (_Field.TYPE_INT32, _Field.TYPE_INT64, _Field.TYPE_UINT32, _Field.TYPE_UINT64, _Field.TYPE_BOOL, _Field.TYPE_ENUM),
-    (_Field.TYPE_SINT32, _Field.TYPE_SINT64),
-    (_Field.TYPE_FIXED32, _Field.TYPE_SFIXED32),
-    (_Field.TYPE_FIXED64, _Field.TYPE_SFIXED64),
-    (_Field.TYPE_STRING, _Field.TYPE_BYTES),
-)
-_ENCODING: Final = {kind: group[0] for group in _INTERCHANGEABLE for kind in group}
+_INT32_READERS: Final = (_Field.TYPE_INT32, _Field.TYPE_ENUM, _Field.TYPE_INT64)
+_OTHER_READERS: Final = {
+    _Field.TYPE_BOOL: (*_INT32_READERS, _Field.TYPE_UINT32, _Field.TYPE_UINT64),
+    _Field.TYPE_INT32: _INT32_READERS,
+    _Field.TYPE_ENUM: _INT32_READERS,
+    _Field.TYPE_UINT32: (_Field.TYPE_INT64, _Field.TYPE_UINT64),
+    _Field.TYPE_SINT32: (_Field.TYPE_SINT64,),
+    _Field.TYPE_STRING: (_Field.TYPE_BYTES,),
+    _Field.TYPE_BYTES: (_Field.TYPE_STRING,),
+}
+"""By the writer's type, the types with the same encoding that do not truncate its values or change their sign."""
 _NESTED: Final = (_Field.TYPE_MESSAGE, _Field.TYPE_GROUP)
 _NEVER_PACKED: Final = (*_NESTED, _Field.TYPE_STRING, _Field.TYPE_BYTES)
 
@@ -114,16 +117,18 @@ class _Comparison:
             if new is None:
                 continue
             labels = _label(new, reader), _label(old, writer)
-            if not self._same_encoding(new, old):
+            if not self._reads(new, old):
                 types = _describe(new, self._readers), _describe(old, self._writers)
                 yield f"{where}: the reader's {types[0]} cannot read the writer's {types[1]}"
             elif new.type not in _NEVER_PACKED and labels[0] != labels[1] and (all(labels) or labels[1] == "repeated"):
                 yield f"{where}: the reader's number is {labels[0] or 'singular'}, but the writer's is {labels[1]}"
+            elif labels[1] == "repeated" != labels[0]:
+                yield f"{where}: the reader keeps only one of the writer's repeated values"
         yield from _merged_oneofs(reader, writer, written)
 
-    def _same_encoding(self, new: FieldDescriptorProto, old: FieldDescriptorProto) -> bool:
+    def _reads(self, new: FieldDescriptorProto, old: FieldDescriptorProto) -> bool:
         """Compare two types. The contents of two messages of the same name are compared later."""
-        if _ENCODING.get(new.type, new.type) != _ENCODING.get(old.type, old.type):
+        if new.type != old.type and new.type not in _OTHER_READERS.get(old.type, ()):
             return False
         if new.type not in _NESTED:
             return True
@@ -131,7 +136,7 @@ class _Comparison:
         if reader.proto.options.map_entry != writer.proto.options.map_entry:
             return False
         if reader.proto.options.map_entry:
-            return all(map(self._same_encoding, reader.proto.field, writer.proto.field))
+            return all(map(self._reads, reader.proto.field, writer.proto.field))
         if reader.name == writer.name:
             self._pending.append((new.type_name, old.type_name))
         return reader.name == writer.name
