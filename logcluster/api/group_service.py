@@ -90,7 +90,7 @@ class GroupServicer(groups_pb2_grpc.GroupServiceServicer):
     async def FetchOffsets(  # noqa: N802
         self, request: pb.FetchOffsetsRequest, context: Context
     ) -> pb.FetchOffsetsResponse:
-        """Read committed offsets. Cancellation: atomic."""
+        """Read committed offsets. Cancellation: starts may be stored."""
         _check_partitions(request.topics)
         fetch = messages.fetch_from_message(request)
         found = await self._groups.fetch(

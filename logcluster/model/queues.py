@@ -166,6 +166,7 @@ class QueueProgress:
         taken_ahead: further records that are finished, because their priority let them overtake others.
         session_count: the number of sessions when this was written.
         first_partition_count: the partition count of the topic when the queue was created; 0 if unknown.
+        started_ms: when the queue began at `latest` in its first partition; 0 if it did not, or that is unknown.
         reserved_offset: records below it may have been in flight; see `core.queues.relayed`.
         had_consumer: a consumer of the relay has subscribed at some time.
         leases: further tracked records, which are in their first lease; see `core.queues.lease_runs`.
@@ -180,6 +181,7 @@ class QueueProgress:
     session_count: int = 0
     dead_letters: DeadLetterBatch | None = None
     first_partition_count: int = 0
+    started_ms: int = 0
     taken_ahead: TakenAhead | None = None
     reserved_offset: int = 0
     had_consumer: bool = False

@@ -221,6 +221,7 @@ def fetch_from_message(message: pb.FetchOffsetsRequest) -> FetchOffsets:
         member_id=message.member_id or None,
         member_epoch=_member_epoch(message.member_id, message.member_epoch),
         require_stable=message.require_stable,
+        start="latest" if message.start_at_end else None,
     )
 
 

@@ -169,6 +169,7 @@ def _read(kind: type[AnyMessage], value: bytes | None, make: Callable[[AnyMessag
 
 
 def _group(value: GroupValue) -> pb.GroupValue:
+    known = value.known_topics
     return pb.GroupValue(
         group_epoch=value.group_epoch,
         type="consumer" if value.generation is None else "classic",
@@ -176,12 +177,18 @@ def _group(value: GroupValue) -> pb.GroupValue:
         assignment_epoch=value.assignment_epoch,
         empty_since_ms=value.empty_since_ms,
         next_event_sequence=value.next_event_sequence,
-        topics=[
-            pb.TopicSize(topic=size.topic, topic_id=size.topic_id, partitions=size.partitions)
-            for _, size in sorted(value.topics.items())
-        ],
+        topics=[_size(size) for _, size in sorted(value.topics.items())],
         classic=None if value.generation is None else _generation(value.generation),
+        known_topics=None if known is None else pb.KnownTopics(topics=[_size(known[name]) for name in sorted(known)]),
     )
+
+
+def _size(size: TopicSize) -> pb.TopicSize:
+    return pb.TopicSize(topic=size.topic, topic_id=size.topic_id, partitions=size.partitions)
+
+
+def _size_value(message: pb.TopicSize) -> TopicSize:
+    return TopicSize(topic=message.topic, topic_id=TopicId(message.topic_id), partitions=message.partitions)
 
 
 def _generation(value: Generation) -> pb.ClassicGeneration:
@@ -205,17 +212,15 @@ def _generation_value(message: pb.ClassicGeneration) -> Generation:
 
 
 def _group_value(message: pb.GroupValue) -> GroupValue:
-    sizes = [
-        TopicSize(topic=size.topic, topic_id=TopicId(size.topic_id), partitions=size.partitions)
-        for size in message.topics
-    ]
+    known = {size.topic: _size_value(size) for size in message.known_topics.topics}
     return GroupValue(
         group_epoch=message.group_epoch,
         assignor=message.assignor,
         assignment_epoch=message.assignment_epoch,
         empty_since_ms=message.empty_since_ms if message.HasField("empty_since_ms") else None,
         next_event_sequence=message.next_event_sequence,
-        topics={size.topic_id: size for size in sizes},
+        topics={size.topic_id: size for size in map(_size_value, message.topics)},
+        known_topics=known if message.HasField("known_topics") else None,
         generation=_generation_value(message.classic) if message.HasField("classic") else None,
     )
 

@@ -45,6 +45,9 @@ PROTOCOLS = {"both": ("range", "sticky"), "sticky": ("sticky",), "other order": 
 
 
 class OneTopic:
+    def matching(self, _regex):
+        return []
+
     def size(self, name):
         return (TopicId(b"t" * 16), 100) if name == "t" else None
 

@@ -72,6 +72,9 @@ class Topics:
     def matching(self, regex):
         return [name for name in sorted(self.sizes) if re.fullmatch(regex, name)]
 
+    def is_copy(self, topic_id):
+        return False
+
     def partition_racks(self, topic_id, partition):
         return frozenset()
 
@@ -497,7 +500,8 @@ class GroupModel(RuleBasedStateMachine):
             for partition, offset in self.world.committed.items()
             if self.world.topics.name(partition.topic_id) is not None
         }
-        assert found == known
+        assert {partition: found[partition] for partition in known} == known
+        assert not any(found[partition] for partition in found.keys() - known.keys())  # the starts of new partitions
         stable = FetchOffsets(group="g", partitions=None, require_stable=True)
         result = self.world.coordinator.fetch(self.world.group, stable)
         waiting = {TopicIdPartition(item.topic_id, item.partition) for item in result.response if item.error}

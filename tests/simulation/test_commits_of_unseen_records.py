@@ -9,7 +9,7 @@ from support.sim import backups
 
 from logcluster.client.group.commits import Commits
 from logcluster.client.transactions.instance import Instance
-from logcluster.model.errors import RequestTimedOut, TransactionAborted
+from logcluster.model.errors import OffsetOutOfRange, RequestTimedOut, TransactionAborted
 
 VALUES = [b"%d" % number for number in range(6)]
 
@@ -421,7 +421,7 @@ def test_an_early_abort_rewinds_a_second_consumer_that_has_shared_a_transaction(
     play(script)
 
 
-def test_a_member_that_started_at_the_end_continues_with_the_records_that_a_deletion_has_left():
+def test_a_member_that_started_at_the_end_is_told_of_the_records_that_a_deletion_has_taken():
     async def script(client):
         async with client.consumer("t", group="g", start="latest") as consumer:
             await consumer.read(1, timeout_ms=5_000)
@@ -429,7 +429,8 @@ def test_a_member_that_started_at_the_end_continues_with_the_records_that_a_dele
             await backups.send(client, "t", VALUES)
             await client.admin.delete_records({("t", 0): 7})
             consumer.resume()
-            assert [record.value for record in await consumer.read(5, timeout_ms=5_000)] == VALUES[1:]
+            with pytest.raises(OffsetOutOfRange):
+                await consumer.read(5, timeout_ms=5_000)
 
     play(script)
 

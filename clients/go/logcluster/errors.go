@@ -31,6 +31,7 @@ const (
 	ErrLeaseExpired            ErrorName = "LeaseExpired"
 	ErrMessageTooLarge         ErrorName = "MessageTooLarge"
 	ErrNotReady                ErrorName = "NotReady"
+	ErrOffsetOutOfRange        ErrorName = "OffsetOutOfRange"
 	ErrRequestTimedOut         ErrorName = "RequestTimedOut"
 	ErrUndecodableRecord       ErrorName = "UndecodableRecord"
 	ErrUnknownTopicID          ErrorName = "UnknownTopicId"

@@ -24,6 +24,9 @@ type SubscribeConfig struct {
 	Partitions []int32
 	// MaxUnacknowledged is how many records the broker sends ahead. The default is 2,000.
 	MaxUnacknowledged int32
+	// SkipDeleted continues at the first remaining record if unread ones were deleted, for example
+	// by retention. By default, the subscription ends with ErrOffsetOutOfRange.
+	SkipDeleted bool
 }
 
 // A Start is where a subscription begins.
@@ -92,6 +95,7 @@ func Subscribe[T any](ctx context.Context, c *Client, codec Codec[T], cfg Subscr
 	s.options = &pb.SubscribeOptions{
 		Topics: slices.Clone(cfg.Topics), Group: cfg.Group, SubscriberId: rand.Text(),
 		Partitions: slices.Clone(cfg.Partitions), MaxUnacknowledged: cfg.MaxUnacknowledged,
+		SkipDeleted: cfg.SkipDeleted,
 	}
 	if cfg.Start != nil {
 		cfg.Start(s.options)

@@ -1046,6 +1046,10 @@ type FetchOffsetsRequest struct {
 	// Returns UnstableOffsetCommit for partitions that have offsets pending in a transaction; the
 	// client then retries. Set this if the client will resume consuming from the returned offsets.
 	RequireStable bool `protobuf:"varint,5,opt,name=require_stable,json=requireStable,proto3" json:"require_stable,omitempty"`
+	// For a member that starts at the latest offset. In each named partition that is assigned and has
+	// no offset, the coordinator first commits the end that it had when the members joined. Until that
+	// can be looked up, the partition fails with LeaderNotAvailable. Requires READ on the group.
+	StartAtEnd    bool `protobuf:"varint,6,opt,name=start_at_end,json=startAtEnd,proto3" json:"start_at_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1111,6 +1115,13 @@ func (x *FetchOffsetsRequest) GetMemberEpoch() int32 {
 func (x *FetchOffsetsRequest) GetRequireStable() bool {
 	if x != nil {
 		return x.RequireStable
+	}
+	return false
+}
+
+func (x *FetchOffsetsRequest) GetStartAtEnd() bool {
+	if x != nil {
+		return x.StartAtEnd
 	}
 	return false
 }
@@ -2409,13 +2420,15 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\x12OffsetCommitResult\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x120\n" +
-	"\x05error\x18\x03 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xca\x01\n" +
+	"\x05error\x18\x03 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xec\x01\n" +
 	"\x13FetchOffsetsRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x126\n" +
 	"\x06topics\x18\x02 \x03(\v2\x1e.logcluster.v1.TopicPartitionsR\x06topics\x12\x1b\n" +
 	"\tmember_id\x18\x03 \x01(\tR\bmemberId\x12!\n" +
 	"\fmember_epoch\x18\x04 \x01(\x05R\vmemberEpoch\x12%\n" +
-	"\x0erequire_stable\x18\x05 \x01(\bR\rrequireStable\"P\n" +
+	"\x0erequire_stable\x18\x05 \x01(\bR\rrequireStable\x12 \n" +
+	"\fstart_at_end\x18\x06 \x01(\bR\n" +
+	"startAtEnd\"P\n" +
 	"\x14FetchOffsetsResponse\x128\n" +
 	"\aoffsets\x18\x01 \x03(\v2\x1e.logcluster.v1.CommittedOffsetR\aoffsets\"\xb5\x02\n" +
 	"\x0fCommittedOffset\x12\x14\n" +

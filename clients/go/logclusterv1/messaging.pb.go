@@ -644,8 +644,11 @@ type SubscribeOptions struct {
 	// The broker pauses while so many records, or 4 MiB, are unacknowledged. 0 selects 2,000. At most
 	// 100,000.
 	MaxUnacknowledged int32 `protobuf:"varint,8,opt,name=max_unacknowledged,json=maxUnacknowledged,proto3" json:"max_unacknowledged,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Continue at the first remaining record if unread ones were deleted, for example by retention.
+	// Otherwise, the stream ends with OffsetOutOfRange.
+	SkipDeleted   bool `protobuf:"varint,9,opt,name=skip_deleted,json=skipDeleted,proto3" json:"skip_deleted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubscribeOptions) Reset() {
@@ -745,6 +748,13 @@ func (x *SubscribeOptions) GetMaxUnacknowledged() int32 {
 		return x.MaxUnacknowledged
 	}
 	return 0
+}
+
+func (x *SubscribeOptions) GetSkipDeleted() bool {
+	if x != nil {
+		return x.SkipDeleted
+	}
+	return false
 }
 
 type isSubscribeOptions_Start interface {
@@ -1618,7 +1628,7 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\x10SubscribeRequest\x129\n" +
 	"\aoptions\x18\x01 \x01(\v2\x1f.logcluster.v1.SubscribeOptionsR\aoptions\x12J\n" +
 	"\x10acknowledgements\x18\x02 \x03(\v2\x1e.logcluster.v1.AcknowledgementR\x10acknowledgements\x12\x1a\n" +
-	"\brecalled\x18\x03 \x01(\bR\brecalled\"\x96\x02\n" +
+	"\brecalled\x18\x03 \x01(\bR\brecalled\"\xb9\x02\n" +
 	"\x10SubscribeOptions\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\tR\x06topics\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12#\n" +
@@ -1629,7 +1639,8 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\a \x03(\x05R\n" +
 	"partitions\x12-\n" +
-	"\x12max_unacknowledged\x18\b \x01(\x05R\x11maxUnacknowledgedB\a\n" +
+	"\x12max_unacknowledged\x18\b \x01(\x05R\x11maxUnacknowledged\x12!\n" +
+	"\fskip_deleted\x18\t \x01(\bR\vskipDeletedB\a\n" +
 	"\x05start\"u\n" +
 	"\x0fAcknowledgement\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +

@@ -23,6 +23,8 @@ export interface SubscribeOptions extends Abortable {
   partitions?: readonly number[] | undefined;
   /** How many records the broker sends ahead. The default is 2,000. */
   maxUnacknowledged?: number | undefined;
+  /** Continue at the first remaining record if unread ones were deleted. By default, `OffsetOutOfRange` is thrown. */
+  skipDeleted?: boolean | undefined;
 }
 
 /**
@@ -54,7 +56,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
 
   /** @internal */
   constructor(connection: Connection, topics: string[], codec: Codec<T>, options: SubscribeOptions) {
-    checkOptions(options, ["group", "start", "partitions", "maxUnacknowledged", "signal"]);
+    checkOptions(options, ["group", "start", "partitions", "maxUnacknowledged", "skipDeleted", "signal"]);
     if (!codec?.decode) throw failure("InvalidConfig", "a codec is required");
     const { group, start = "earliest", partitions = [], maxUnacknowledged = 2_000, signal } = options;
     this.#connection = connection;
@@ -65,6 +67,7 @@ export class Subscription<T> implements AsyncIterable<Message<T>>, AsyncDisposab
       subscriberId: randomUUID(),
       partitions: partitions.map((partition) => integer("partition", partition)),
       maxUnacknowledged: integer("maxUnacknowledged", maxUnacknowledged, 1),
+      skipDeleted: options.skipDeleted === true,
     };
     if (start === "latest") this.#options.latest = true;
     else if (start instanceof Date) this.#options.timestampMs = int64("start", start);

@@ -152,7 +152,7 @@ class QueuePartitionDriver:
                 continue
             try:
                 stored = await environment.states.read(self.name, leader_epoch, timeout_ms=STATE_TIMEOUT_MS)
-                beginning = await beginning_of(stored, self.name, self._policy, environment)
+                beginning = await beginning_of(stored, self.name, self._policy, self.leadership, environment)
             except FencedQueueState as error:
                 self._lost(error)
                 return
@@ -183,6 +183,7 @@ class QueuePartitionDriver:
             wall_ms=environment.clock.now_ms(),
             counts=environment.counts.of(self.name.group, self.topic),
             first_partition_count=beginning.first_partition_count,
+            started_ms=beginning.started_ms,
         )
         self._charge(core)
         self._expiry.resume(core)

@@ -2,7 +2,8 @@
 
 `latest` skips the records that were written before the queue started. A partition that was added later has no such
 records, so it starts at its first offset. To distinguish the two cases, the progress of each partition stores the
-topic's partition count at the time when the queue started.
+topic's partition count at the time when the queue started. It also stores that time, so that a partition whose leader
+is reached later does not skip the records that it has received meanwhile.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
 from logcluster.broker.queues.truncation import cut_to, known_end_offset
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.reads import find_recent
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePartitionKey, QueuePolicy, StoredQueue
 
@@ -24,37 +26,41 @@ PARTITIONS_ASKED_MAX: Final = 4
 class Beginning(NamedTuple):
     """How a queue starts in one partition."""
 
-    is_at_end: bool = False
+    offset: int = 0
+    """The log's first offset applies if it is higher."""
     first_partition_count: int = 0
+    started_ms: int = 0
 
 
 async def beginning_of(
-    stored: StoredQueue, queue: QueuePartitionKey, policy: QueuePolicy, environment: Environment
+    stored: StoredQueue, queue: QueuePartitionKey, policy: QueuePolicy, leadership: Leadership, environment: Environment
 ) -> Beginning:
-    """As `find_beginning`; a queue with progress keeps its partition count, also through a reset."""
-    if stored.progress is not None:
-        return Beginning(first_partition_count=stored.progress.first_partition_count)
-    return await find_beginning(queue, policy, environment)
-
-
-async def find_beginning(queue: QueuePartitionKey, policy: QueuePolicy, environment: Environment) -> Beginning:
-    """Decide how a queue without progress begins.
+    """Decide how a queue begins. One with progress keeps its partition count and time, also through a reset.
 
     Raises:
-        LogClusterError: the state of the other partitions cannot be read now.
+        LogClusterError: the log, or the state of the other partitions, cannot be read now.
     Cancellation: atomic.
     """
+    if stored.progress is not None:
+        return Beginning(0, stored.progress.first_partition_count, stored.progress.started_ms)
     topic = environment.image().topics.get(queue.topic_id)
     count = max(queue.partition + 1, 0 if topic is None else len(topic.partitions))
     if policy.start == "earliest":
-        return Beginning(is_at_end=False, first_partition_count=count)
-    for partition in range(min(queue.partition, PARTITIONS_ASKED_MAX)):
+        return Beginning(0, count)
+    now_ms = started_ms = environment.clock.now_ms()
+    offset = leadership.replica.last_stable_offset
+    for partition in [index for index in range(min(count, PARTITIONS_ASKED_MAX)) if index != queue.partition]:
         other = queue._replace(partition=partition)
         progress = await environment.states.progress_of(other, timeout_ms=STATE_TIMEOUT_MS)
         if progress is not None:
             # The count is 0 for a queue that began under release 0.2.0: then no record is skipped.
             count = min(count, progress.first_partition_count)
-    return Beginning(is_at_end=queue.partition < count, first_partition_count=count)
+            started_ms = min(started_ms, progress.started_ms or now_ms)
+    if queue.partition >= count:
+        offset = 0
+    elif started_ms < now_ms:
+        offset = await find_recent(leadership.replica, started_ms + 1, environment.disk, end_offset=offset)
+    return Beginning(offset, count, started_ms)
 
 
 def starting_state(
@@ -70,6 +76,6 @@ def starting_state(
     if gone:
         probe("queue.state.cut")
     if reset_offset is None:
-        return stored, gone, latest if beginning.is_at_end else earliest
+        return stored, gone, max(beginning.offset, earliest)
     gone += tuple([record.offset for record in stored.records])
     return replace(stored, progress=None, records=()), gone, min(max(reset_offset, earliest), latest)

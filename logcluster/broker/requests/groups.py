@@ -256,13 +256,17 @@ class GroupRequests:
     async def fetch(
         self, caller: Caller, request: FetchOffsets, *, refuses_if_hidden: bool = False, timeout_ms: int
     ) -> tuple[FetchedOffset, ...]:
-        """Read offsets; a request for all gets those of the topics that the caller may describe. Cancellation: atomic.
+        """Read offsets; a request for all gets those of the topics that the caller may describe.
 
         Args:
             refuses_if_hidden: fail if the group has offsets and all are hidden. Kafka's protocol has an empty result.
         """
         charge_to(caller)
         self._access.check(caller, Operation.DESCRIBE_GROUP, request.group)
+        if request.start == "latest":
+            self._access.check(caller, Operation.READ_GROUP, request.group)
+        elif request.start is not None and not self._access.may(caller, Operation.READ_GROUP, request.group):
+            request = replace(request, start=None)  # only a consumer changes the group
         if request.partitions is None:
             found = await self._fetch(caller, request, timeout_ms=timeout_ms)
             shown = tuple([item for item in found if self._access.may(caller, Operation.DESCRIBE_TOPIC, item.topic)])

@@ -355,10 +355,6 @@ class Deliveries:
         """The application says itself that everything below `offset` is processed."""
         self._confirmed[state] = offset, state.moves
 
-    def is_confirmed(self, state: PartitionState) -> bool:
-        """Whether the application has asked to commit an offset of this partition."""
-        return state in self._confirmed
-
     # What is committed.
 
     def committed(self, state: PartitionState) -> int | None:
@@ -369,10 +365,6 @@ class Deliveries:
         """The group goes on from `offset` if this consumer does not."""
         self.has_committed_records |= self._has_uncommitted(state) and offset > self._returns[state]
         self._committed[state] = self._returns[state] = offset
-
-    def start_to_commit(self, state: PartitionState) -> int | None:
-        """Where reading began, if the group has no offset for the partition yet."""
-        return None if state in self._committed else self._returns.get(state, state.position)
 
     def to_commit(self, state: PartitionState) -> int | None:
         """What to commit of a partition; None: nothing that is not committed already."""

@@ -481,12 +481,12 @@ class Fetcher:
     def goes_on_elsewhere(self, state: PartitionState, error: LogClusterError) -> bool:
         """The user has met the error of a partition: whether it is read on from a place that was named in advance.
 
-        A partition of which nothing was read yet may lose its beginning to retention between look-up and fetch. A range
+        A partition that starts at `"earliest"` may lose its beginning to retention between look-up and fetch. A range
         of a topic means nothing in another topic of its name.
         """
         policy = self._options.on_out_of_range
         if isinstance(error, OffsetOutOfRange):
-            is_untouched = state.last_epoch is None and normalize_point(state.start) in {"earliest", "latest"}
+            is_untouched = state.last_epoch is None and normalize_point(state.start) == "earliest"
             if policy == "error" and not is_untouched:
                 return False
             probe("client.fetch.out_of_range_reset")
@@ -495,8 +495,6 @@ class Fetcher:
         if policy != "error":
             logger.warning("%s: %s; resetting the position to %s", state.name, error.message, policy)
             state.start = policy
-        elif state.fetch_offset < (state.log_start_offset or 0):
-            state.start = "earliest"  # all remaining records are newer than the end that was looked up
         state.forget_fetched()
         state.position = None
         state.not_before_ms = 0

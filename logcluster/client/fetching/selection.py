@@ -142,7 +142,7 @@ class Selection(PartitionSource):
             with suppress(LogClusterError):  # the next round tries again
                 await self._metadata.refresh()
             if not isinstance(self._range.start, Mapping):
-                self.add_partitions("earliest")
+                self.add_partitions(0)
             fetcher.pump()
 
 

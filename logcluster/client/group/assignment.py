@@ -61,7 +61,7 @@ class Assignment(PartitionSource):
 
     Attributes:
         partitions: the partitions that are being read.
-        unstable: assigned partitions that are not read yet, because a transaction may still change their offsets.
+        unstable: assigned partitions that are not read yet, because their offsets are pending or not stored yet.
         ends: the offset at which to stop in each partition, or None to read forever. Other partitions are not read.
     """
 
@@ -160,6 +160,11 @@ class Assignment(PartitionSource):
         )
 
     @property
+    def last_error(self) -> LogClusterError | None:
+        """The error that prevents heartbeats, or keeps an assigned partition from starting."""
+        return self.member.stalls.last_error or (self._refused_topics.last_error if self.unstable else None)
+
+    @property
     def is_overdue(self) -> bool:
         return self.application.is_over_limit
 
@@ -214,7 +219,7 @@ class Assignment(PartitionSource):
         self.unstable.update(item for item in partitions if item not in places)
         if self.unstable:
             logger.info(
-                "group %s: %d partitions are waiting for a transaction to complete",
+                "group %s: %d partitions are waiting for a transaction or a leader",
                 self._options.member.group,
                 len(self.unstable),
             )
@@ -282,9 +287,10 @@ class Assignment(PartitionSource):
     async def _fetch_committed(
         self, partitions: Collection[AssignedPartition]
     ) -> Mapping[AssignedPartition, Position | None]:
+        is_latest = normalize_point(self._options.start) == "latest"
         while True:
             try:
-                return await self.commits.fetch(partitions, on_refused=self._topic_refused)
+                return await self.commits.fetch(partitions, start_at_end=is_latest, on_refused=self._topic_refused)
             except LogClusterError as error:
                 # A membership that is over is noticed by the heartbeats, which end this task.
                 logger.warning(
@@ -294,7 +300,7 @@ class Assignment(PartitionSource):
 
     def _topic_refused(self, topic: str, error: LogClusterError) -> None:
         self._refused_topics.failed(topic, error)
-        if self._refused_topics.is_news(topic, error):
+        if not error.retriable and self._refused_topics.is_news(topic, error):
             self.refused(error)
 
     async def revoked(self, partitions: Collection[AssignedPartition]) -> None:
@@ -309,8 +315,6 @@ class Assignment(PartitionSource):
         if self._options.auto_commit_interval_ms is not None:
             await self._commit_processed(partitions)
         await _call(self._options.on_revoked, self._names(partitions))
-        if normalize_point(self._options.start) == "latest":  # otherwise the next member would skip to the present end
-            await self._commit_automatically(partitions, self._deliveries.start_to_commit)
         self._drop(partitions)
         reported = {state.topic: state.raised_error for state in states if state.raised_error is not None}
         kept = {item.topic for item in self.partitions}
@@ -381,7 +385,6 @@ class Assignment(PartitionSource):
         for state in self.partitions.values():
             if state in offsets:
                 self._deliveries.confirm(state, offsets[state])
-        offsets = {**self.missing_starts(), **offsets}
         wanted = {item: (state, offsets[state]) for item, state in self.partitions.items() if state in offsets}
         try:
             refused = await self._commit(wanted, timeout_ms=None, metadata=metadata)
@@ -391,22 +394,6 @@ class Assignment(PartitionSource):
             # The default hints are steps of the protocol, which this client takes by itself.
             hint = "keep reading: the consumer rejoins automatically, and uncommitted records are delivered again"
             raise type(error)(error.message, hint=hint, **error.facts) from None
-
-    def missing_starts(self) -> dict[PartitionState, int]:
-        """The offsets that a commit must add, or else the next member would skip to the end of these partitions."""
-        if normalize_point(self._options.start) != "latest":
-            return {}
-        deliveries = self._deliveries
-        # An automatic commit, or one of a confirmed offset, may be under way, and must not be undone.
-        is_automatic = self._options.auto_commit_interval_ms is not None and not deliveries.is_transactional
-        offset_of = deliveries.commit_limit if is_automatic else deliveries.start_to_commit
-        return {
-            state: offset
-            for state in self.partitions.values()
-            if deliveries.committed(state) is None
-            and not deliveries.is_confirmed(state)
-            and (offset := offset_of(state)) is not None
-        }
 
     async def commit_with(
         self, transaction: TransactionIdentity, offsets: Mapping[PartitionState, int], *, metadata: str
@@ -450,18 +437,16 @@ class Assignment(PartitionSource):
         return refused
 
     async def _commit_processed(self, partitions: Iterable[AssignedPartition]) -> None:
-        """Commit what is processed and not committed yet, unless transactions commit it."""
-        if not self._deliveries.is_transactional:
-            await self._commit_automatically(partitions, self._deliveries.to_commit)
+        """Commit what is processed and not committed yet, unless transactions commit it.
 
-    async def _commit_automatically(
-        self, partitions: Iterable[AssignedPartition], offset_of: Callable[[PartitionState], int | None]
-    ) -> None:
-        """Commit, and only log a failure: a partition that is refused is another member's now."""
+        A failure is only logged: a partition that is refused is another member's now.
+        """
+        if self._deliveries.is_transactional:
+            return
         wanted: dict[AssignedPartition, tuple[PartitionState, int]] = {}
         for item in partitions:
             state = self.partitions.get(item)
-            offset = None if state is None else offset_of(state)
+            offset = None if state is None else self._deliveries.to_commit(state)
             if state is not None and offset is not None:
                 wanted[item] = state, offset
         group = self._options.member.group

@@ -10,6 +10,7 @@ from logcluster.client.group.coordinator import CoordinatorCalls
 from logcluster.client.group.membership import AssignedPartition, Membership, to_assignment
 from logcluster.client.retry import Doubt
 from logcluster.model.errors import (
+    LeaderNotAvailable,
     LogClusterError,
     TopicAuthorizationFailed,
     UnknownTopicId,
@@ -138,12 +139,15 @@ class Commits:
         partitions: Collection[AssignedPartition],
         *,
         timeout_ms: int = COMMIT_TIMEOUT_MS,
+        start_at_end: bool = False,
         on_refused: Callable[[str, LogClusterError], None] | None = None,
     ) -> dict[AssignedPartition, Position | None]:
         """Read what is committed; None: nothing is. A partition that waits for the end of a transaction is left out.
 
         Args:
-            on_refused: called with topic and error for each partition that may not be read, which is left out, too.
+            start_at_end: the coordinator first commits the end of each partition that has no offset.
+            on_refused: called with topic and error for each partition that may not be read, or whose end is unknown.
+                It is left out, too.
 
         Raises:
             UnknownMemberId, FencedMemberEpoch: the membership is over.
@@ -156,6 +160,7 @@ class Commits:
             member_id=membership.member_id,
             member_epoch=membership.member_epoch,
             require_stable=True,
+            start_at_end=start_at_end,
         )
         response: pb.FetchOffsetsResponse = await self._calls.call(
             request.group, lambda stub: stub.FetchOffsets, request, timeout_ms=timeout_ms
@@ -168,7 +173,7 @@ class Commits:
                 continue
             if offset.HasField("error") and offset.error.code:
                 error = error_from_detail(offset.error)
-                if on_refused is not None and isinstance(error, TopicAuthorizationFailed):
+                if on_refused is not None and isinstance(error, TopicAuthorizationFailed | LeaderNotAvailable):
                     on_refused(item.topic, error)
                 elif not isinstance(error, UnstableOffsetCommit):
                     raise error

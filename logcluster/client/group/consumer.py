@@ -113,7 +113,7 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
     def last_error(self) -> LogClusterError | None:
         """The error that currently prevents heartbeats or reading a partition, or `None`. The consumer retries."""
         of_decoder = None if self._decoder is None else self._decoder.error
-        return self._assignment.member.stalls.last_error or super().last_error or of_decoder
+        return self._assignment.last_error or super().last_error or of_decoder
 
     @property
     def processing_since_ms(self) -> int:

@@ -120,8 +120,6 @@ class TransactionalOffsets:
             wanted = deliveries.uncommitted()
         else:
             wanted = {self._find(key): offset for key, offset in offsets.items()}
-        if not (self.are_explicit or self._held_back):  # a later call would undo the offsets of the first
-            wanted = self._assignment.missing_starts() | wanted
         self.are_explicit = offsets is not None
         if wanted:
             await self._assignment.commit_with(transaction, wanted, metadata=metadata)

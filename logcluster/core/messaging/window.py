@@ -38,6 +38,8 @@ class Track:
     """Whether the next commit may lower the group's offset."""
     is_started: bool = False
     """Whether the subscriber has been told where this pass starts."""
+    is_at_beginning: bool = False
+    """Whether it starts at the first record, and none has been sent. A deletion then only moves the start."""
     is_revoked: bool = False
     is_rewound: bool = False
     """Whether a recall has moved the position back, possibly below what a transaction has committed."""
@@ -90,7 +92,7 @@ class Window:
         """Count records of the given average size as unacknowledged."""
         track.unacknowledged.extend(offsets)
         track.sizes.extend([record_bytes] * len(offsets))
-        track.position = offsets[-1] + 1
+        track.position, track.is_at_beginning = offsets[-1] + 1, False
         self._count += len(offsets)
         self._size_bytes += record_bytes * len(offsets)
 

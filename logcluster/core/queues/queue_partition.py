@@ -69,7 +69,7 @@ class QueuePartitionState:
         now_ms: the current time. Nothing is delivered until the previous number of sessions is back, or for one second.
         wall_ms: the wall-clock time, from which the rest of each stored lease is measured.
         counts: the counters to update.
-        first_partition_count: see `QueueProgress`. It is used only if no state was written.
+        first_partition_count, started_ms: see `QueueProgress`. They are used only if no state was written.
 
     Attributes:
         end_offset: the end of the readable log. The caller keeps it up to date.
@@ -83,7 +83,7 @@ class QueuePartitionState:
         parking: moves records that wait for long to and from `parked`.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the state of a new queue
         self,
         stored: StoredQueue,
         *,
@@ -96,12 +96,14 @@ class QueuePartitionState:
         wall_ms: int = 0,
         counts: QueueCounts | None = None,
         first_partition_count: int = 0,
+        started_ms: int = 0,
     ) -> None:
         self._counts = counts or QueueCounts()
         progress = stored.progress or QueueProgress(
-            start_offset=start_offset, first_partition_count=first_partition_count
+            start_offset=start_offset, first_partition_count=first_partition_count, started_ms=started_ms
         )
         self._first_partition_count = progress.first_partition_count
+        self._started_ms = progress.started_ms
         self.message_ttl_ms = progress.message_ttl_ms
         self.log_start_offset = 0
         self._expiring_offset = 0
@@ -833,6 +835,7 @@ class QueuePartitionState:
             session_count=self._stored_session_count,
             dead_letters=self._archiver.dead_letters,
             first_partition_count=self._first_partition_count,
+            started_ms=self._started_ms,
             reserved_offset=self.relayed.take_reserved_offset(),
             had_consumer=self.relayed.had_consumer,
             leases=leases,

@@ -114,11 +114,14 @@ class Member:
             await self._backend.clock.sleep_ms(WATCH_PAUSE_MS)
 
     async def offsets(
-        self, partitions: Iterable[AssignedPartition], *, require_stable: bool
+        self, partitions: Iterable[AssignedPartition], *, require_stable: bool, start_at_end: bool = False
     ) -> list[pb.CommittedOffset]:
         """Return the committed offsets, without those that must be requested again."""
         request = pb.FetchOffsetsRequest(
-            group=self._session.group, topics=to_assignment(partitions).topics, require_stable=require_stable
+            group=self._session.group,
+            topics=to_assignment(partitions).topics,
+            require_stable=require_stable,
+            start_at_end=start_at_end,
         )
         return [item for item in (await self._call("FetchOffsets", request)).offsets if _has_succeeded(item)]
 

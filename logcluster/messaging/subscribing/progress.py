@@ -6,7 +6,6 @@ reset replaces the metadata, so the acknowledgements that a reconnecting client 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Final
@@ -32,7 +31,6 @@ from logcluster.wire.gen.logcluster.v1 import data_pb2, groups_pb2, messaging_pb
 PARTITION_BYTES: Final = KIB
 PARTITIONS_PER_CALL: Final = 500
 PASS_ID_BYTES_MAX: Final = 64
-_PARTITION_COUNT: Final = re.compile(ID_PREFIX + r".*/(\d{1,9})")
 MEMBERSHIP_ERRORS: Final = (UnknownMemberId, FencedMemberEpoch, StaleMemberEpoch, PartitionNotAssigned)
 
 
@@ -185,8 +183,9 @@ class Progress:
                     cursor, offset = early
                     window.place(track, offset + 1, cursor.leader_epoch, cursor.pass_id)
             return unread
+        partitions, is_latest = map(_assigned, tracks), session.options.latest
         # ablation start-awaits-transaction: with require_stable=False
-        for item in await self._member.offsets(map(_assigned, tracks), require_stable=True):
+        for item in await self._member.offsets(partitions, start_at_end=is_latest, require_stable=True):
             track = window.tracks[item.topic, item.partition]
             if not item.HasField("offset") or item.offset < 0:
                 unread.append(track)
@@ -194,45 +193,31 @@ class Progress:
                 window.place(track, item.offset, _epoch_in(item), item.metadata)
                 track.committed = item.offset
             else:
-                window.place(track, item.offset, _epoch_in(item), session.new_pass_id(track))
+                window.place(track, item.offset, _epoch_in(item), session.new_id())
         return unread
 
     async def _look_up(self, tracks: Sequence[Track]) -> None:
         """Place partitions as the options say. All records of a partition that was added later are new."""
         session, options = self._session, self._session.options
-        if tracks and session.group and options.latest:
-            await self._learn_partition_counts({track.topic for track in tracks})
         first, last = [], []
         for track in tracks:
             is_new = track.topic in self._resumed or track.partition >= session.partition_counts[track.topic]
             if options.HasField("timestamp_ms") or (options.latest and not is_new):
                 last.append(track)
-            elif session.group:
+            elif session.group or not (is_new or options.HasField("offset")):
                 first.append(track)
             else:
-                self._window.place(track, 0 if is_new else options.offset, None, session.new_pass_id(track))
+                self._window.place(track, 0 if is_new else options.offset, None, session.new_id())
         # The end comes first, so that no record can arrive between a search without a result and the end.
         found = await self._leaders.offsets(last, position=data_pb2.OFFSET_POSITION_LATEST)
         if options.HasField("timestamp_ms"):
             by_time = await self._leaders.offsets(list(found), timestamp_ms=options.timestamp_ms)
             found = {track: item if item.HasField("offset") else found[track] for track, item in by_time.items()}
         for track, item in found.items():
-            self._window.place(track, item.offset, _epoch_in(item), session.new_pass_id(track))
+            self._window.place(track, item.offset, _epoch_in(item), session.new_id())
         for track, item in (await self._leaders.offsets(first, position=data_pb2.OFFSET_POSITION_EARLIEST)).items():
-            self._window.place(track, item.offset, None, session.new_pass_id(track))
-
-    async def _learn_partition_counts(self, topics: Collection[str]) -> None:
-        """Read from the committed pass IDs how many partitions the topics had when the group began."""
-        ids, counts = self._session.topic_ids, self._session.partition_counts
-        oldest = [
-            AssignedPartition(topic, ids[topic], index)
-            for topic in sorted(topics)
-            for index in range(min(counts[topic], PARTITIONS_PER_CALL))
-        ]
-        async for some in in_turns(oldest, self._clock, size=PARTITIONS_PER_CALL):
-            for item in await self._member.offsets(some, require_stable=False):
-                if found := _PARTITION_COUNT.fullmatch(item.metadata):
-                    counts[item.topic] = min(counts[item.topic], int(found[1]))
+            self._window.place(track, item.offset, None, session.new_id())
+            track.is_at_beginning = True
 
     def _start(self, track: Track) -> None:
         if (early := self._early.pop((track.topic, track.partition), None)) is not None:

@@ -13,6 +13,7 @@ from typing import Final
 
 from logcluster.broker.cluster_clock import expiry_ms
 from logcluster.broker.requests.fetch import STRICT_RECORD_BYTES_MAX
+from logcluster.client.admin.reset_command import reset_command
 from logcluster.client.retry import is_transient
 from logcluster.core.messaging.window import Track
 from logcluster.messaging.subscribing.leaders import UNREACHABLE_MS, Leaders
@@ -236,10 +237,11 @@ class Reader:
 
     def _failed(self, track: Track, error: LogClusterError, log_start_offset: int) -> None:
         size_bytes = int(str(error.facts.get("size_bytes", 0)))
+        is_deleted = isinstance(error, OffsetOutOfRange) and track.position < log_start_offset
         if isinstance(error, MessageTooLarge) and self._held_bytes < size_bytes <= STRICT_RECORD_BYTES_MAX:
             self._large[track] = size_bytes + KIB  # the leader's first estimate omits the envelope
-        elif isinstance(error, OffsetOutOfRange) and track.position < log_start_offset:
-            if self._session.group:
+        elif is_deleted and (track.is_at_beginning or self._session.options.skip_deleted):
+            if not track.is_at_beginning:
                 self._log_move(track, log_start_offset)
             track.position, track.leader_epoch = log_start_offset, None
             self._session.progressed.set()
@@ -252,6 +254,8 @@ class Reader:
                 raise _placed(error, track)
         elif track.unacknowledged:
             self._postpone(track)  # the client would discard the records before the faulty one
+        elif is_deleted:
+            raise _deleted(track, log_start_offset, self._session.group)
         else:
             raise _placed(error, track)
 
@@ -263,7 +267,7 @@ class Reader:
             self._postpone(track)  # a new pass would void their acknowledgements
         else:
             self._log_move(track, end.end_offset)
-            session.window.place(track, end.end_offset, None, session.new_pass_id(track))
+            session.window.place(track, end.end_offset, None, session.new_id())
             track.is_truncated = True
             session.progressed.set()
 
@@ -292,3 +296,18 @@ def _placed(error: LogClusterError, track: Track) -> LogClusterError:
     hint = "read this record with the Python client, or start after it" if isinstance(error, MessageTooLarge) else None
     place = f"{track.topic}-{track.partition} at offset {track.position}"
     return type(error)(f"cannot read {place}: {error.message}", hint=hint or error.hint, **facts)
+
+
+def _deleted(track: Track, log_start_offset: int, group: str) -> OffsetOutOfRange:
+    hint = "to continue with the remaining records, subscribe with the option to skip deleted ones"
+    if group:
+        hint += f", or stop the members and run {reset_command(group, [(track.topic, track.partition)])}"
+    return OffsetOutOfRange(
+        f"offsets {track.position} to {log_start_offset - 1} of {track.topic}-{track.partition} were deleted before "
+        "they were read",
+        hint=hint,
+        topic=track.topic,
+        partition=track.partition,
+        offset=track.position,
+        log_start_offset=log_start_offset,
+    )

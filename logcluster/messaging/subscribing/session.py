@@ -30,7 +30,7 @@ class Session:
 
     Attributes:
         topic_ids: by topic name, as they were when the stream was opened.
-        partition_counts: by topic name, when the subscription or its group began, as far as that is known.
+        partition_counts: by topic name, when the stream was opened.
         writable: notified when the window or the connection may have room.
         progressed: set when there may be something to commit, start or release.
         rerouted: set when the fetches may have to change.
@@ -74,10 +74,6 @@ class Session:
     def new_id(self) -> str:
         """Return a unique ID that sorts after earlier ones."""
         return f"{ID_PREFIX}{self.backend.clock.now_ms():012x}-{self.backend.entropy.random_id()[-6:].hex()}"
-
-    def new_pass_id(self, track: Track) -> str:
-        """Return an ID that also tells later members which partitions are newer than the group."""
-        return f"{self.new_id()}/{self.partition_counts[track.topic]}"
 
     def cursor(self, track: Track) -> Cursor:
         member_id = self.membership.member_id if self.group else ""

@@ -143,7 +143,7 @@ async def test_the_commit_passes_markers_and_aborted_expired_and_deleted_records
     await scene.admin.delete_records({("t", 0): 2})
     await scene.write(1, ttl_ms=1)
     await scene.sleep_ms(10)
-    subscription = await scene.subscribe(group="g")
+    subscription = await scene.subscribe(group="g", skip_deleted=True)
     async with scene.teams.root.producer(transactional_id="x") as producer:
         with pytest.raises(KeyError):
             async with producer.transaction() as transaction:
@@ -155,6 +155,21 @@ async def test_the_commit_passes_markers_and_aborted_expired_and_deleted_records
         async with producer.transaction() as transaction:
             await transaction.send("t", b"committed")
     assert (await drain(subscription, 2_000), await scene.committed()) == ([(0, 6)], [8])
+
+
+@with_scene()
+async def test_records_that_were_deleted_unread_end_the_stream(scene):
+    await scene.write(6)
+    await (await scene.subscribe(group="g")).close()
+    position = (await (await scene.raw()).read()).positions[0]
+    await scene.admin.delete_records({("t", 0): 4})
+    for call in (await scene.raw(group="g"), await scene.raw(position), await scene.raw(offset=0)):
+        error = await error_of(call)
+        assert isinstance(error, errors.OffsetOutOfRange)
+        assert error.message == "offsets 0 to 3 of t-0 were deleted before they were read"
+    assert await scene.committed() == [0]
+    for call in (await scene.raw(), await scene.raw(group="new"), await scene.raw(position, skip_deleted=True)):
+        assert [one.offset for one in await received(call)] == [4, 5]
 
 
 @with_scene(2)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
-from typing import Any, cast
+from typing import Any
 
 from logcluster.broker.coordinators.groups.classic import ClassicMembers
 from logcluster.core.coordinators.groups.classic_requests import (
@@ -15,7 +15,7 @@ from logcluster.core.coordinators.groups.classic_requests import (
     SyncGroup,
 )
 from logcluster.core.coordinators.groups.coordinator import GroupCoordinator
-from logcluster.core.coordinators.groups.requests import GroupSettings, Topics
+from logcluster.core.coordinators.groups.requests import GroupSettings
 from logcluster.core.metadata.records import TopicRecord
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC
@@ -23,6 +23,7 @@ from logcluster.runtime.entropy import SeededEntropy
 from logcluster.wire.group_records import GroupRecordCodec
 from support.broker.coordinator_bench import Roles, make_partition
 from support.broker.coordinator_broker import Broker, running
+from support.core.group_bench import FakeTopics
 
 GROUPS_ID = TopicId(b"g" * 16)
 TIMEOUT_MS = 5_000
@@ -33,7 +34,7 @@ class Scene:
     """A broker that coordinates classic groups; its follower keeps up when a test lets it."""
 
     def __init__(self, broker: Broker) -> None:
-        coordinator = GroupCoordinator(GroupSettings(initial_rebalance_delay_ms=200), lambda: cast(Topics, None))
+        coordinator = GroupCoordinator(GroupSettings(initial_rebalance_delay_ms=200), FakeTopics)
         self.broker = broker
         self.runtime = broker.build(coordinator, GroupRecordCodec())
         self.members = ClassicMembers(coordinator, self.runtime, random_id=SeededEntropy(1).random_id)

@@ -59,6 +59,9 @@ class FakeTopics:
             raise InvalidRegularExpression(str(error)) from None
         return [name for name in sorted(self.sizes) if pattern.fullmatch(name) and not name.startswith("__")]
 
+    def is_copy(self, topic_id):
+        return False
+
     def partition_racks(self, topic_id: TopicId, partition: int) -> frozenset[str]:
         return frozenset()
 

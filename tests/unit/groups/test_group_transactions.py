@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.core.group_bench import Bench
 
-from logcluster.core.coordinators.groups.records import OffsetRecord, PendingOffsetRecord
+from logcluster.core.coordinators.groups.records import GroupRecord, OffsetRecord, PendingOffsetRecord
 from logcluster.core.coordinators.groups.requests import GroupSettings
 from logcluster.model.errors import (
     ConcurrentTransactions,
@@ -212,7 +212,7 @@ def test_offsets_of_a_transaction_leave_no_event_before_they_count():
     empty = Bench(t=1)
     hold(empty, None, "t-0", 1)
     assert empty.events() == []
-    assert [type(record) for record in empty.batches[0]][-1] is PendingOffsetRecord
+    assert {type(record) for record in empty.batches[0]} == {PendingOffsetRecord, GroupRecord}
     empty.end(FIRST, "commit")
     assert [type(record) for record in empty.batches[-1]] == [PendingOffsetRecord, OffsetRecord]
 

@@ -30,6 +30,7 @@ PROGRESS = QueueProgress(
     session_count=4,
     dead_letters=LETTERS,
     first_partition_count=6,
+    started_ms=1_700_000_000_000,
     taken_ahead=TakenAhead(2**40 + 91, ((9, 2**40 + 200),), (2**40 + 150,), 12),
     reserved_offset=2**40 + 300,
     had_consumer=True,

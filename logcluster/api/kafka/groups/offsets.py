@@ -128,6 +128,7 @@ class GroupOffsetRequests:
             member_id=member_id,
             member_epoch=NO_MEMBER_EPOCH if member_id is None else asked.member_epoch,
             require_stable=request.require_stable,
+            start="unknown",
         )
         return await self._groups.fetch(caller, wanted, timeout_ms=REQUEST_TIMEOUT_MS)
 

@@ -1,4 +1,4 @@
-"""Looks up log end offsets, so that a commit of an offset beyond the end of its log is rejected.
+"""Looks up log offsets, for the start of a group and to reject a commit beyond the end of its log.
 
 A local replica confirms any offset below its high watermark, which covers ordinary commits. The leader is contacted
 only for a higher offset. If the leader is unavailable, the offset is accepted, because a group must be able to commit
@@ -7,24 +7,30 @@ while a partition has no leader.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Final
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Any, Final
 
 import grpc
 
 from logcluster.broker.coordinators.runtime import Replicas
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.core.coordinators.groups.starts import Bounds, Wanted
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import LogClusterError
-from logcluster.model.ids import Endpoint, TopicIdPartition
+from logcluster.model.ids import Endpoint, TopicId, TopicIdPartition
 from logcluster.model.probes import probe
+from logcluster.runtime.fan_out import together
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
 
 ASK_TIMEOUT_MS: Final = 1_000
+_Query = Mapping[str, Any]
+_EARLIEST: Final[_Query] = {"position": pb.OFFSET_POSITION_EARLIEST}
+_LATEST: Final[_Query] = {"position": pb.OFFSET_POSITION_LATEST}
 
 
 class EndOffsets:
-    """Finds the end offsets of the partitions in an offset commit."""
+    """Finds the end offsets of partitions."""
 
     def __init__(self, replicas: Replicas, channels: Channels, image: Callable[[], MetadataImage]) -> None:
         self._replicas = replicas
@@ -36,16 +42,9 @@ class EndOffsets:
 
         What cannot be found out is left out. Cancellation: atomic.
         """
-        doubtful = {key: offset for key, offset in wanted if not self._is_known_to_reach(key, offset)}
-        ends: dict[TopicIdPartition, int] = {}
-        by_leader: dict[int, list[TopicIdPartition]] = {}
-        for key in doubtful:
-            registration = self._image().partition(*key)
-            if registration is not None and registration.leader_id is not None:
-                by_leader.setdefault(registration.leader_id, []).append(key)
-        for leader_id, keys in by_leader.items():
-            ends.update(await self._ask(leader_id, keys))
-        return ends
+        doubtful = [key for key, offset in wanted if not self._is_known_to_reach(key, offset)]
+        found = await self._look_up(dict.fromkeys(doubtful, _LATEST), pb.ISOLATION_READ_UNCOMMITTED)
+        return {key: offset for key, offset in found.items() if offset is not None}
 
     def _is_known_to_reach(self, key: TopicIdPartition, offset: int) -> bool:
         try:
@@ -53,32 +52,54 @@ class EndOffsets:
         except LogClusterError:
             return False
 
-    async def _ask(self, leader_id: int, keys: list[TopicIdPartition]) -> dict[TopicIdPartition, int]:
-        probe("coordinator.commit.end_offset_asked")
+    async def bounds(self, wanted: Wanted) -> dict[TopicIdPartition, Bounds]:
+        """Return the bounds of the partitions whose leaders answer. Cancellation: atomic."""
+        isolation = pb.ISOLATION_READ_COMMITTED
+        # The end comes first, so that no record can arrive between a search without a result and the end.
+        ends = await self._look_up(dict.fromkeys(wanted, _LATEST), isolation)
+        starts = await self._look_up(dict.fromkeys(ends, _EARLIEST), isolation)
+        times = {key: {"timestamp_ms": time_ms} for key in starts if (time_ms := wanted[key]) is not None}
+        by_time = await self._look_up(times, isolation)
+        bounds: dict[TopicIdPartition, Bounds] = {}
+        for key, start in starts.items():
+            end, new = ends[key], by_time.get(key)
+            if start is not None and end is not None and (key in by_time or key not in times):
+                bounds[key] = Bounds(start, end if new is None else min(new, end), end)
+        return bounds
+
+    async def _look_up(
+        self, queries: Mapping[TopicIdPartition, _Query], isolation: pb.Isolation.ValueType
+    ) -> dict[TopicIdPartition, int | None]:
+        """Omit the partitions that fail. None means that no record matches."""
+        if not queries:
+            return {}
         image = self._image()
-        broker = image.brokers.get(leader_id)
+        requests: dict[int, pb.ListOffsetsRequest] = {}
+        for key, query in queries.items():
+            registration = image.partition(*key)
+            if registration is not None and registration.leader_id is not None:
+                request = requests.setdefault(registration.leader_id, pb.ListOffsetsRequest(isolation=isolation))
+                name = image.topics[key.topic_id].name
+                request.partitions.add(topic=name, partition=key.partition, topic_id=key.topic_id, **query)
+        answers = await together(*(partial(self._ask, *item) for item in requests.items()))
+        return {key: offset for answer in answers for key, offset in answer.items()}
+
+    async def _ask(self, leader_id: int, request: pb.ListOffsetsRequest) -> dict[TopicIdPartition, int | None]:
+        probe("coordinator.commit.end_offset_asked")
+        broker = self._image().brokers.get(leader_id)
         if broker is None:
             return {}
-        asked = [(key, image.topics[key.topic_id].name) for key in keys if key.topic_id in image.topics]
-        request = pb.ListOffsetsRequest(
-            partitions=[
-                pb.ListOffsetsPartition(
-                    topic=name, partition=key.partition, topic_id=key.topic_id, position=pb.OFFSET_POSITION_LATEST
-                )
-                for key, name in asked
-            ]
-        )
         stub: data_pb2_grpc.DataServiceAsyncStub = data_pb2_grpc.DataServiceStub(
             self._channels.channel(Endpoint(broker.host, broker.lane_port))
         )
         try:
             response = await stub.ListOffsets(request, timeout=ASK_TIMEOUT_MS / 1000)
-        except grpc.aio.AioRpcError:
-            return {}
-        except LogClusterError:
+        except (grpc.aio.AioRpcError, LogClusterError):
             return {}
         return {
-            key: answer.offset
-            for (key, _), answer in zip(asked, response.partitions, strict=False)
-            if not answer.HasField("error") and answer.HasField("offset")
+            TopicIdPartition(TopicId(asked.topic_id), asked.partition): answer.offset
+            if answer.HasField("offset")
+            else None
+            for asked, answer in zip(request.partitions, response.partitions, strict=False)
+            if not answer.HasField("error")
         }

@@ -43,10 +43,11 @@ from logcluster.core.coordinators.groups.requests import (
     GroupListing,
     Heartbeat,
     HeartbeatResult,
+    Start,
     Topics,
 )
 from logcluster.core.coordinators.machine import Result
-from logcluster.model.errors import LogClusterError, UnknownMemberId
+from logcluster.model.errors import LeaderNotAvailable, LogClusterError, UnknownMemberId
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
@@ -243,11 +244,41 @@ class LocalGroupHost(Listener):
         return replace(request, items=items)
 
     async def fetch(self, request: FetchOffsets, *, timeout_ms: int) -> tuple[FetchedOffset, ...]:
-        """Read offsets; never older than what was acknowledged before the call."""
+        """Read offsets; never older than what was acknowledged before the call. Cancellation: starts may be stored."""
+        found = await self._fetch(request, timeout_ms)
+        if request.start is None or request.partitions is None:
+            return found
+        missing = [key for item in found if (key := _without_offset(item)) is not None]
+        if not missing:
+            return found
+        unreached = await self._store_starts(request.group, missing, request.start, timeout_ms)
+        found = await self._fetch(request, timeout_ms)
+        if request.start == "unknown":
+            return found
+        return tuple(
+            replace(item, error=LeaderNotAvailable(f"the end of {item.topic}-{item.partition} cannot be looked up"))
+            if _without_offset(item) in unreached
+            else item
+            for item in found
+        )
+
+    async def _fetch(self, request: FetchOffsets, timeout_ms: int) -> tuple[FetchedOffset, ...]:
         decide = self._coordinator.fetch
         return await self._ask(
             request.group, lambda group, *_: decide(group, request), timeout_ms=timeout_ms, is_linearizable=True
         )
+
+    async def _store_starts(
+        self, name: str, partitions: Sequence[TopicIdPartition], start: Start, timeout_ms: int
+    ) -> set[TopicIdPartition]:
+        """Return the partitions whose leaders did not answer."""
+        prepare, store = self._coordinator.prepare_starts, self._coordinator.store_starts
+        wanted = await self._ask(
+            name, lambda group, *now: prepare(group, partitions, start, *now), timeout_ms=timeout_ms
+        )
+        if bounds := await self._end_offsets.bounds(wanted):
+            await self._ask(name, lambda group, *now: store(group, bounds, start, *now), timeout_ms=timeout_ms)
+        return wanted.keys() - bounds.keys()
 
     def topic_name(self, topic_id: TopicId) -> str | None:
         """The name of a topic that is only named by its id; None: there is none."""
@@ -314,6 +345,12 @@ class LocalGroupHost(Listener):
 
     def _sweep(self, entity: Group, _now_ms: int, _stamp_ms: int) -> Result[GroupStateRecord, int]:
         return self._coordinator.offsets_to_expire(entity, expiry_ms(self._clock))
+
+
+def _without_offset(item: FetchedOffset) -> TopicIdPartition | None:
+    if item.topic_id is None or item.error is not None or (item.value is not None and item.value.offset >= 0):
+        return None
+    return TopicIdPartition(item.topic_id, item.partition)
 
 
 def _partition(item: CommitItem, topics: Topics) -> TopicIdPartition | None:

@@ -68,6 +68,11 @@ class GroupTopics:
             self._matching[regex] = found
         return found
 
+    def is_copy(self, topic_id: TopicId) -> bool:
+        """Whether a restore or a standby is filling the topic."""
+        topic = self.image.topics.get(topic_id)
+        return topic is not None and bool(topic.settings.restore_id or topic.settings.standby_source)
+
     def partition_racks(self, topic_id: TopicId, partition: int) -> frozenset[str]:
         """Racks in which the partition has a replica; empty when unknown."""
         registration = self.image.partition(topic_id, partition)

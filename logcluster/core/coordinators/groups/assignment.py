@@ -40,6 +40,7 @@ from logcluster.core.coordinators.groups.records import (
     TopicSize,
 )
 from logcluster.core.coordinators.groups.requests import Subscription, SubscriptionChange, Topics
+from logcluster.core.coordinators.groups.starts import follow_topics
 from logcluster.model.errors import InvalidRegularExpression, InvalidRequest
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.limits import TOPIC_REGEX_LENGTH_MAX
@@ -159,6 +160,11 @@ def rebalance(draft: Draft, topics: Topics, *, reason: str, is_due: bool) -> Non
         reason: for people.
         is_due: members or subscriptions have changed; otherwise only topics and rights can be the reason.
     """
+    _assign(draft, topics, reason=reason, is_due=is_due)
+    follow_topics(draft, topics)
+
+
+def _assign(draft: Draft, topics: Topics, *, reason: str, is_due: bool) -> None:
     members = draft.group.members
     if not members:
         if is_due:

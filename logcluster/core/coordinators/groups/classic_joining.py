@@ -34,6 +34,7 @@ from logcluster.core.coordinators.groups.records import (
     GroupStateRecord,
 )
 from logcluster.core.coordinators.groups.requests import Context, GroupSettings
+from logcluster.core.coordinators.groups.starts import follow_topics
 from logcluster.core.coordinators.machine import Result
 from logcluster.model.errors import (
     FencedInstanceId,
@@ -371,6 +372,7 @@ def complete(group: Group, context: Context) -> Result[GroupStateRecord, None]:
     epoch = draft.value.group_epoch + 1
     # ablation classic-new-assignment: first draft.set_value(replace(draft.value, assignment_epoch=epoch))
     draft.set_value(replace(draft.value, group_epoch=epoch, empty_since_ms=None, topics={}, generation=generation))
+    follow_topics(draft, context.topics)
 
     def on_appended() -> None:
         rounds.round = None

@@ -5,15 +5,15 @@ changed nothing. See docs/protocol/groups.md for the rules, and docs/protocol/co
 
     heartbeat, expire   `members` and `assignment`: target assignments, and how members converge on them
     join, sync, leave   `classic_joining` and `classic`: Kafka's classic protocol, with client-side assignment
-    commit, fetch       `offsets`, and `pending` for transactional offsets
+    commit, fetch       `offsets`, `pending` for transactional offsets, and `starts` for partitions without one
     describe, delete    `admin`
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 
-from logcluster.core.coordinators.groups import admin, classic, classic_joining, members, offsets, pending
+from logcluster.core.coordinators.groups import admin, classic, classic_joining, members, offsets, pending, starts
 from logcluster.core.coordinators.groups.classic_requests import (
     ClassicHeartbeat,
     JoinGroup,
@@ -41,10 +41,12 @@ from logcluster.core.coordinators.groups.requests import (
     GroupSettings,
     Heartbeat,
     HeartbeatResult,
+    Start,
     Topics,
 )
 from logcluster.core.coordinators.machine import Coordinator, Result
 from logcluster.model.errors import MemberIdRequired, RebalanceInProgress, UnknownMemberId
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.names import check_group_id
 from logcluster.model.transactions import Outcome, TransactionIdentity
@@ -244,6 +246,18 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
             LogClusterError: as `offsets.fetch` does.
         """
         return offsets.fetch(group, request, self._topics())
+
+    def prepare_starts(
+        self, group: Group, partitions: Iterable[TopicIdPartition], start: Start, now_ms: int, wall_ms: int
+    ) -> Result[GroupStateRecord, starts.Wanted]:
+        """Start the added partitions. The response says what to look up for `store_starts`."""
+        return starts.prepare(group, partitions, start, self._context(now_ms, wall_ms))
+
+    def store_starts(
+        self, group: Group, found: Mapping[TopicIdPartition, starts.Bounds], start: Start, now_ms: int, wall_ms: int
+    ) -> Result[GroupStateRecord, None]:
+        """Store the starts that follow from the partitions' logs."""
+        return starts.store(group, found, start, self._context(now_ms, wall_ms))
 
     def delete_offsets(
         self, group: Group, request: DeleteOffsets, now_ms: int, wall_ms: int

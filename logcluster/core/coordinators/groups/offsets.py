@@ -47,6 +47,7 @@ from logcluster.core.coordinators.groups.requests import (
     GroupSettings,
     Topics,
 )
+from logcluster.core.coordinators.groups.starts import follow_topics, is_followed
 from logcluster.core.coordinators.machine import Result
 from logcluster.model.errors import (
     FencedMemberEpoch,
@@ -100,8 +101,10 @@ def commit(group: Group, request: CommitOffsets, context: Context) -> Result[Gro
         else:
             errors.append(None)
     response = CommitResult(errors=tuple(errors))
-    if not records or (group.value is not None and not request.reason):
-        noted = partial(_note_order, group, request, context, rewinds=_rewinds(group, records))
+    noted = partial(_note_order, group, request, context, rewinds=_rewinds(group, records))
+    names = {record.value.topic for record in records if isinstance(record.value, OffsetValue)}
+    is_ordinary = group.value is not None and not request.reason
+    if not records or (is_ordinary and all(is_followed(group, name, context.topics) for name in names)):
         return Result(records=tuple(records), response=response, on_appended=noted)
     draft = Draft(group, context)
     if group.value is None:
@@ -109,9 +112,10 @@ def commit(group: Group, request: CommitOffsets, context: Context) -> Result[Gro
         draft.set_value(GroupValue(empty_since_ms=context.wall_ms))
     for record in records:
         draft.put(record)
+    follow_topics(draft, context.topics)
     if request.reason:
         draft.event("reset", f"{request.reason} ({len(records)} partitions)", member_id=request.member_id or "")
-    return Result(records=draft.finish(), response=response)
+    return Result(records=draft.finish(), response=response, on_appended=noted if is_ordinary else None)
 
 
 def _committer(group: Group, request: CommitOffsets) -> CurrentValue | None:
@@ -483,6 +487,7 @@ def sweep(group: Group, context: Context) -> Result[GroupStateRecord, int]:
     draft = Draft(group, context)
     for partition in expired:
         draft.put(OffsetRecord(group=group.name, partition=partition, value=None))
+    follow_topics(draft, context.topics)
     if expired:
         draft.event("expired", f"committed offsets of {len(expired)} partitions expired, or their topics were deleted")
     elif is_idle and all(context.wall_ms - event.time_ms >= idle_ms for event in group.events.values()):

@@ -67,6 +67,8 @@ class GroupValue:
         empty_since_ms: a wall-clock time; None while there are members.
         topics: the topics for which the target assignment was computed, by topic ID.
         generation: set for a classic group; None with server-side assignment.
+        known_topics: by name, the topics that the group subscribes to or has offsets in, as it last saw them. A missing
+            one has an empty ID. None if they have not been recorded yet; see `starts`.
     """
 
     group_epoch: int = 0
@@ -76,6 +78,7 @@ class GroupValue:
     next_event_sequence: int = 1
     topics: Mapping[TopicId, TopicSize] = field(default_factory=dict)
     generation: Generation | None = None
+    known_topics: Mapping[str, TopicSize] | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

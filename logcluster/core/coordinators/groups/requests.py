@@ -26,6 +26,8 @@ NO_MEMBER_EPOCH: Final = -1
 GroupState = Literal["empty", "assigning", "reconciling", "stable"]
 GroupKind = Literal["consumer", "classic"]
 """consumer: the coordinator assigns partitions (KIP-848); classic: the members do, as Kafka's older clients."""
+Start = Literal["latest", "unknown"]
+"""Where a consumer starts without an offset. Kafka clients do not say."""
 
 
 class Topics(Protocol):
@@ -45,6 +47,10 @@ class Topics(Protocol):
         Raises:
             InvalidRegularExpression: it cannot be used; says why.
         """
+        ...
+
+    def is_copy(self, topic_id: TopicId) -> bool:
+        """Whether a restore or a standby is filling the topic. It then brings its own offsets."""
         ...
 
     def partition_racks(self, topic_id: TopicId, partition: int) -> frozenset[str]:
@@ -166,7 +172,8 @@ class CommitResult:
 class FetchOffsets:
     """A request for committed offsets: of all partitions if `partitions` is None, and unchecked if `member_id` is None.
 
-    With `require_stable`, each offset that an open transaction may change is replaced by an error.
+    With `require_stable`, each offset that an open transaction may change is replaced by an error. With `start`, the
+    coordinator first stores the starts of the named partitions that have no offset; see `starts`.
     """
 
     group: str
@@ -174,6 +181,7 @@ class FetchOffsets:
     member_id: str | None = None
     member_epoch: int = NO_MEMBER_EPOCH
     require_stable: bool = False
+    start: Start | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

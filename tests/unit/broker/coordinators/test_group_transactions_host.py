@@ -41,6 +41,9 @@ TIMEOUT_MS = 5_000
 class OneTopic:
     """`orders` has four partitions."""
 
+    def matching(self, _regex):
+        return []
+
     def size(self, name: str) -> tuple[TopicId, int] | None:
         return (ORDERS, 4) if name == "orders" else None
 

@@ -503,6 +503,7 @@ class FetchOffsetsRequest(_message.Message):
     MEMBER_ID_FIELD_NUMBER: _builtins.int
     MEMBER_EPOCH_FIELD_NUMBER: _builtins.int
     REQUIRE_STABLE_FIELD_NUMBER: _builtins.int
+    START_AT_END_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     member_id: _builtins.str
     """If set, the membership is verified, so that a replaced member receives an error."""
@@ -510,6 +511,11 @@ class FetchOffsetsRequest(_message.Message):
     require_stable: _builtins.bool
     """Returns UnstableOffsetCommit for partitions that have offsets pending in a transaction; the
     client then retries. Set this if the client will resume consuming from the returned offsets.
+    """
+    start_at_end: _builtins.bool
+    """For a member that starts at the latest offset. In each named partition that is assigned and has
+    no offset, the coordinator first commits the end that it had when the members joined. Until that
+    can be looked up, the partition fails with LeaderNotAvailable. Requires READ on the group.
     """
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicPartitions]:
@@ -523,10 +529,11 @@ class FetchOffsetsRequest(_message.Message):
         member_id: _builtins.str = ...,
         member_epoch: _builtins.int = ...,
         require_stable: _builtins.bool = ...,
+        start_at_end: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "member_epoch", b"member_epoch", "member_id", b"member_id", "require_stable", b"require_stable", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "member_epoch", b"member_epoch", "member_id", b"member_id", "require_stable", b"require_stable", "start_at_end", b"start_at_end", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

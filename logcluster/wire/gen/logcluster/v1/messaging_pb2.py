@@ -17,17 +17,17 @@ from logcluster.wire.gen.logcluster.v1 import leases_pb2 as logcluster_dot_v1_do
 from logcluster.wire.gen.logcluster.v1 import record_pb2 as logcluster_dot_v1_dot_record__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dlogcluster/v1/messaging.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/leases.proto\x1a\x1alogcluster/v1/record.proto\"\xd9\x01\n\x0eOutgoingRecord\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12&\n\x07headers\x18\x03 \x03(\x0b\x32\x15.logcluster.v1.Header\x12\x19\n\x0ctimestamp_ms\x18\x04 \x01(\x03H\x02\x88\x01\x01\x12\x16\n\tpartition\x18\x05 \x01(\x05H\x03\x88\x01\x01\x12\x15\n\rdeliver_at_ms\x18\x06 \x01(\x03\x42\x06\n\x04_keyB\x08\n\x06_valueB\x0f\n\r_timestamp_msB\x0c\n\n_partition\"=\n\x13OpenProducerRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x17\n\x0f\x61\x62\x61ndoned_token\x18\x02 \x01(\x0c\"%\n\x14OpenProducerResponse\x12\r\n\x05token\x18\x01 \x01(\x0c\"\x81\x01\n\x0bSendRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x0c\x12.\n\x07records\x18\x03 \x03(\x0b\x32\x1d.logcluster.v1.OutgoingRecord\x12\x10\n\x08is_retry\x18\x04 \x01(\x08\x12\x12\n\ntimeout_ms\x18\x05 \x01(\x05\"\x98\x01\n\x0cSendResponse\x12\r\n\x05token\x18\x01 \x01(\x0c\x12\x12\n\npartitions\x18\x02 \x03(\x05\x12\x0f\n\x07offsets\x18\x03 \x03(\x03\x12,\n\x08\x66\x61ilures\x18\x04 \x03(\x0b\x32\x1a.logcluster.v1.SendFailure\x12\x13\n\x0bthrottle_ms\x18\x05 \x01(\x05\x12\x11\n\tmax_bytes\x18\x06 \x01(\x05\"I\n\x0bSendFailure\x12\x0f\n\x07indexes\x18\x01 \x03(\x05\x12)\n\x05\x65rror\x18\x02 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"\x90\x01\n\x10SubscribeRequest\x12\x30\n\x07options\x18\x01 \x01(\x0b\x32\x1f.logcluster.v1.SubscribeOptions\x12\x38\n\x10\x61\x63knowledgements\x18\x02 \x03(\x0b\x32\x1e.logcluster.v1.Acknowledgement\x12\x10\n\x08recalled\x18\x03 \x01(\x08\"\xbd\x01\n\x10SubscribeOptions\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\r\n\x05group\x18\x02 \x01(\t\x12\x15\n\rsubscriber_id\x18\x03 \x01(\t\x12\x10\n\x06latest\x18\x04 \x01(\x08H\x00\x12\x16\n\x0ctimestamp_ms\x18\x05 \x01(\x03H\x00\x12\x10\n\x06offset\x18\x06 \x01(\x03H\x00\x12\x12\n\npartitions\x18\x07 \x03(\x05\x12\x1a\n\x12max_unacknowledged\x18\x08 \x01(\x05\x42\x07\n\x05start\"S\n\x0f\x41\x63knowledgement\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06\x63ursor\x18\x03 \x01(\x0c\x12\x0e\n\x06offset\x18\x04 \x01(\x03\"\x8b\x01\n\x11SubscribeResponse\x12\x31\n\tpositions\x18\x01 \x03(\x0b\x32\x1e.logcluster.v1.Acknowledgement\x12\x33\n\npartitions\x18\x02 \x03(\x0b\x32\x1f.logcluster.v1.PartitionRecords\x12\x0e\n\x06recall\x18\x03 \x01(\x08\"l\n\x10PartitionRecords\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06\x63ursor\x18\x03 \x01(\x0c\x12&\n\x07records\x18\x04 \x03(\x0b\x32\x15.logcluster.v1.Record\"\x90\x01\n\x0eReceiveRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x13\n\x0bmax_records\x18\x03 \x01(\x05\x12\x10\n\x08lease_ms\x18\x04 \x01(\x05\x12\x13\n\x0bmax_wait_ms\x18\x05 \x01(\x05\x12\x12\n\nattempt_id\x18\x06 \x01(\t\x12\x10\n\x08is_retry\x18\x07 \x01(\x08\"O\n\x0fReceiveResponse\x12*\n\x06leases\x18\x01 \x03(\x0b\x32\x1a.logcluster.v1.RecordLease\x12\x10\n\x08lease_ms\x18\x02 \x01(\x05\"\\\n\rSettleRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12-\n\x07\x61\x63tions\x18\x03 \x03(\x0b\x32\x1c.logcluster.v1.ReceiptAction\"\x81\x01\n\rReceiptAction\x12\x0f\n\x07receipt\x18\x01 \x01(\t\x12+\n\x06\x61\x63tion\x18\x02 \x01(\x0e\x32\x1b.logcluster.v1.SettleAction\x12\x15\n\x08\x64\x65lay_ms\x18\x03 \x01(\x03H\x00\x88\x01\x01\x12\x0e\n\x06reason\x18\x04 \x01(\tB\x0b\n\t_delay_ms\"A\n\x0eSettleResponse\x12/\n\x08outcomes\x18\x01 \x03(\x0e\x32\x1d.logcluster.v1.ReceiptOutcome\"\xea\x01\n\x0fTransactRequest\x12\r\n\x05token\x18\x01 \x01(\x0c\x12\x10\n\x08is_retry\x18\x02 \x01(\x08\x12,\n\x07outputs\x18\x03 \x03(\x0b\x32\x1b.logcluster.v1.TopicRecords\x12\x38\n\x10\x61\x63knowledgements\x18\x04 \x03(\x0b\x32\x1e.logcluster.v1.Acknowledgement\x12-\n\x08receipts\x18\x05 \x03(\x0b\x32\x1b.logcluster.v1.QueueReceipt\x12\x1f\n\x17transactional_id_prefix\x18\x06 \x01(\t\"M\n\x0cTopicRecords\x12\r\n\x05topic\x18\x01 \x01(\t\x12.\n\x07records\x18\x02 \x03(\x0b\x32\x1d.logcluster.v1.OutgoingRecord\"=\n\x0cQueueReceipt\x12\r\n\x05group\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0f\n\x07receipt\x18\x03 \x01(\t\"}\n\x10TransactResponse\x12\r\n\x05token\x18\x01 \x01(\x0c\x12/\n\x07outcome\x18\x02 \x01(\x0e\x32\x1e.logcluster.v1.TransactOutcome\x12)\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail*\xb4\x01\n\x0cSettleAction\x12\x1d\n\x19SETTLE_ACTION_UNSPECIFIED\x10\x00\x12\x1d\n\x19SETTLE_ACTION_ACKNOWLEDGE\x10\x01\x12\x17\n\x13SETTLE_ACTION_RETRY\x10\x02\x12\x18\n\x14SETTLE_ACTION_REJECT\x10\x03\x12\x18\n\x14SETTLE_ACTION_EXTEND\x10\x04\x12\x19\n\x15SETTLE_ACTION_RELEASE\x10\x05*\xaf\x01\n\x0fTransactOutcome\x12 \n\x1cTRANSACT_OUTCOME_UNSPECIFIED\x10\x00\x12\x1e\n\x1aTRANSACT_OUTCOME_COMMITTED\x10\x01\x12\x1b\n\x17TRANSACT_OUTCOME_REPEAT\x10\x02\x12\x1f\n\x1bTRANSACT_OUTCOME_INPUT_LOST\x10\x03\x12\x1c\n\x18TRANSACT_OUTCOME_REFUSED\x10\x04\x32\xde\x03\n\x10MessagingService\x12W\n\x0cOpenProducer\x12\".logcluster.v1.OpenProducerRequest\x1a#.logcluster.v1.OpenProducerResponse\x12?\n\x04Send\x12\x1a.logcluster.v1.SendRequest\x1a\x1b.logcluster.v1.SendResponse\x12R\n\tSubscribe\x12\x1f.logcluster.v1.SubscribeRequest\x1a .logcluster.v1.SubscribeResponse(\x01\x30\x01\x12H\n\x07Receive\x12\x1d.logcluster.v1.ReceiveRequest\x1a\x1e.logcluster.v1.ReceiveResponse\x12\x45\n\x06Settle\x12\x1c.logcluster.v1.SettleRequest\x1a\x1d.logcluster.v1.SettleResponse\x12K\n\x08Transact\x12\x1e.logcluster.v1.TransactRequest\x1a\x1f.logcluster.v1.TransactResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dlogcluster/v1/messaging.proto\x12\rlogcluster.v1\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/leases.proto\x1a\x1alogcluster/v1/record.proto\"\xd9\x01\n\x0eOutgoingRecord\x12\x10\n\x03key\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x01\x88\x01\x01\x12&\n\x07headers\x18\x03 \x03(\x0b\x32\x15.logcluster.v1.Header\x12\x19\n\x0ctimestamp_ms\x18\x04 \x01(\x03H\x02\x88\x01\x01\x12\x16\n\tpartition\x18\x05 \x01(\x05H\x03\x88\x01\x01\x12\x15\n\rdeliver_at_ms\x18\x06 \x01(\x03\x42\x06\n\x04_keyB\x08\n\x06_valueB\x0f\n\r_timestamp_msB\x0c\n\n_partition\"=\n\x13OpenProducerRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x17\n\x0f\x61\x62\x61ndoned_token\x18\x02 \x01(\x0c\"%\n\x14OpenProducerResponse\x12\r\n\x05token\x18\x01 \x01(\x0c\"\x81\x01\n\x0bSendRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x0c\x12.\n\x07records\x18\x03 \x03(\x0b\x32\x1d.logcluster.v1.OutgoingRecord\x12\x10\n\x08is_retry\x18\x04 \x01(\x08\x12\x12\n\ntimeout_ms\x18\x05 \x01(\x05\"\x98\x01\n\x0cSendResponse\x12\r\n\x05token\x18\x01 \x01(\x0c\x12\x12\n\npartitions\x18\x02 \x03(\x05\x12\x0f\n\x07offsets\x18\x03 \x03(\x03\x12,\n\x08\x66\x61ilures\x18\x04 \x03(\x0b\x32\x1a.logcluster.v1.SendFailure\x12\x13\n\x0bthrottle_ms\x18\x05 \x01(\x05\x12\x11\n\tmax_bytes\x18\x06 \x01(\x05\"I\n\x0bSendFailure\x12\x0f\n\x07indexes\x18\x01 \x03(\x05\x12)\n\x05\x65rror\x18\x02 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"\x90\x01\n\x10SubscribeRequest\x12\x30\n\x07options\x18\x01 \x01(\x0b\x32\x1f.logcluster.v1.SubscribeOptions\x12\x38\n\x10\x61\x63knowledgements\x18\x02 \x03(\x0b\x32\x1e.logcluster.v1.Acknowledgement\x12\x10\n\x08recalled\x18\x03 \x01(\x08\"\xd3\x01\n\x10SubscribeOptions\x12\x0e\n\x06topics\x18\x01 \x03(\t\x12\r\n\x05group\x18\x02 \x01(\t\x12\x15\n\rsubscriber_id\x18\x03 \x01(\t\x12\x10\n\x06latest\x18\x04 \x01(\x08H\x00\x12\x16\n\x0ctimestamp_ms\x18\x05 \x01(\x03H\x00\x12\x10\n\x06offset\x18\x06 \x01(\x03H\x00\x12\x12\n\npartitions\x18\x07 \x03(\x05\x12\x1a\n\x12max_unacknowledged\x18\x08 \x01(\x05\x12\x14\n\x0cskip_deleted\x18\t \x01(\x08\x42\x07\n\x05start\"S\n\x0f\x41\x63knowledgement\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06\x63ursor\x18\x03 \x01(\x0c\x12\x0e\n\x06offset\x18\x04 \x01(\x03\"\x8b\x01\n\x11SubscribeResponse\x12\x31\n\tpositions\x18\x01 \x03(\x0b\x32\x1e.logcluster.v1.Acknowledgement\x12\x33\n\npartitions\x18\x02 \x03(\x0b\x32\x1f.logcluster.v1.PartitionRecords\x12\x0e\n\x06recall\x18\x03 \x01(\x08\"l\n\x10PartitionRecords\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06\x63ursor\x18\x03 \x01(\x0c\x12&\n\x07records\x18\x04 \x03(\x0b\x32\x15.logcluster.v1.Record\"\x90\x01\n\x0eReceiveRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x13\n\x0bmax_records\x18\x03 \x01(\x05\x12\x10\n\x08lease_ms\x18\x04 \x01(\x05\x12\x13\n\x0bmax_wait_ms\x18\x05 \x01(\x05\x12\x12\n\nattempt_id\x18\x06 \x01(\t\x12\x10\n\x08is_retry\x18\x07 \x01(\x08\"O\n\x0fReceiveResponse\x12*\n\x06leases\x18\x01 \x03(\x0b\x32\x1a.logcluster.v1.RecordLease\x12\x10\n\x08lease_ms\x18\x02 \x01(\x05\"\\\n\rSettleRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12-\n\x07\x61\x63tions\x18\x03 \x03(\x0b\x32\x1c.logcluster.v1.ReceiptAction\"\x81\x01\n\rReceiptAction\x12\x0f\n\x07receipt\x18\x01 \x01(\t\x12+\n\x06\x61\x63tion\x18\x02 \x01(\x0e\x32\x1b.logcluster.v1.SettleAction\x12\x15\n\x08\x64\x65lay_ms\x18\x03 \x01(\x03H\x00\x88\x01\x01\x12\x0e\n\x06reason\x18\x04 \x01(\tB\x0b\n\t_delay_ms\"A\n\x0eSettleResponse\x12/\n\x08outcomes\x18\x01 \x03(\x0e\x32\x1d.logcluster.v1.ReceiptOutcome\"\xea\x01\n\x0fTransactRequest\x12\r\n\x05token\x18\x01 \x01(\x0c\x12\x10\n\x08is_retry\x18\x02 \x01(\x08\x12,\n\x07outputs\x18\x03 \x03(\x0b\x32\x1b.logcluster.v1.TopicRecords\x12\x38\n\x10\x61\x63knowledgements\x18\x04 \x03(\x0b\x32\x1e.logcluster.v1.Acknowledgement\x12-\n\x08receipts\x18\x05 \x03(\x0b\x32\x1b.logcluster.v1.QueueReceipt\x12\x1f\n\x17transactional_id_prefix\x18\x06 \x01(\t\"M\n\x0cTopicRecords\x12\r\n\x05topic\x18\x01 \x01(\t\x12.\n\x07records\x18\x02 \x03(\x0b\x32\x1d.logcluster.v1.OutgoingRecord\"=\n\x0cQueueReceipt\x12\r\n\x05group\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0f\n\x07receipt\x18\x03 \x01(\t\"}\n\x10TransactResponse\x12\r\n\x05token\x18\x01 \x01(\x0c\x12/\n\x07outcome\x18\x02 \x01(\x0e\x32\x1e.logcluster.v1.TransactOutcome\x12)\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail*\xb4\x01\n\x0cSettleAction\x12\x1d\n\x19SETTLE_ACTION_UNSPECIFIED\x10\x00\x12\x1d\n\x19SETTLE_ACTION_ACKNOWLEDGE\x10\x01\x12\x17\n\x13SETTLE_ACTION_RETRY\x10\x02\x12\x18\n\x14SETTLE_ACTION_REJECT\x10\x03\x12\x18\n\x14SETTLE_ACTION_EXTEND\x10\x04\x12\x19\n\x15SETTLE_ACTION_RELEASE\x10\x05*\xaf\x01\n\x0fTransactOutcome\x12 \n\x1cTRANSACT_OUTCOME_UNSPECIFIED\x10\x00\x12\x1e\n\x1aTRANSACT_OUTCOME_COMMITTED\x10\x01\x12\x1b\n\x17TRANSACT_OUTCOME_REPEAT\x10\x02\x12\x1f\n\x1bTRANSACT_OUTCOME_INPUT_LOST\x10\x03\x12\x1c\n\x18TRANSACT_OUTCOME_REFUSED\x10\x04\x32\xde\x03\n\x10MessagingService\x12W\n\x0cOpenProducer\x12\".logcluster.v1.OpenProducerRequest\x1a#.logcluster.v1.OpenProducerResponse\x12?\n\x04Send\x12\x1a.logcluster.v1.SendRequest\x1a\x1b.logcluster.v1.SendResponse\x12R\n\tSubscribe\x12\x1f.logcluster.v1.SubscribeRequest\x1a .logcluster.v1.SubscribeResponse(\x01\x30\x01\x12H\n\x07Receive\x12\x1d.logcluster.v1.ReceiveRequest\x1a\x1e.logcluster.v1.ReceiveResponse\x12\x45\n\x06Settle\x12\x1c.logcluster.v1.SettleRequest\x1a\x1d.logcluster.v1.SettleResponse\x12K\n\x08Transact\x12\x1e.logcluster.v1.TransactRequest\x1a\x1f.logcluster.v1.TransactResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.v1.messaging_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_SETTLEACTION']._serialized_start=2520
-  _globals['_SETTLEACTION']._serialized_end=2700
-  _globals['_TRANSACTOUTCOME']._serialized_start=2703
-  _globals['_TRANSACTOUTCOME']._serialized_end=2878
+  _globals['_SETTLEACTION']._serialized_start=2542
+  _globals['_SETTLEACTION']._serialized_end=2722
+  _globals['_TRANSACTOUTCOME']._serialized_start=2725
+  _globals['_TRANSACTOUTCOME']._serialized_end=2900
   _globals['_OUTGOINGRECORD']._serialized_start=133
   _globals['_OUTGOINGRECORD']._serialized_end=350
   _globals['_OPENPRODUCERREQUEST']._serialized_start=352
@@ -43,31 +43,31 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SUBSCRIBEREQUEST']._serialized_start=817
   _globals['_SUBSCRIBEREQUEST']._serialized_end=961
   _globals['_SUBSCRIBEOPTIONS']._serialized_start=964
-  _globals['_SUBSCRIBEOPTIONS']._serialized_end=1153
-  _globals['_ACKNOWLEDGEMENT']._serialized_start=1155
-  _globals['_ACKNOWLEDGEMENT']._serialized_end=1238
-  _globals['_SUBSCRIBERESPONSE']._serialized_start=1241
-  _globals['_SUBSCRIBERESPONSE']._serialized_end=1380
-  _globals['_PARTITIONRECORDS']._serialized_start=1382
-  _globals['_PARTITIONRECORDS']._serialized_end=1490
-  _globals['_RECEIVEREQUEST']._serialized_start=1493
-  _globals['_RECEIVEREQUEST']._serialized_end=1637
-  _globals['_RECEIVERESPONSE']._serialized_start=1639
-  _globals['_RECEIVERESPONSE']._serialized_end=1718
-  _globals['_SETTLEREQUEST']._serialized_start=1720
-  _globals['_SETTLEREQUEST']._serialized_end=1812
-  _globals['_RECEIPTACTION']._serialized_start=1815
-  _globals['_RECEIPTACTION']._serialized_end=1944
-  _globals['_SETTLERESPONSE']._serialized_start=1946
-  _globals['_SETTLERESPONSE']._serialized_end=2011
-  _globals['_TRANSACTREQUEST']._serialized_start=2014
-  _globals['_TRANSACTREQUEST']._serialized_end=2248
-  _globals['_TOPICRECORDS']._serialized_start=2250
-  _globals['_TOPICRECORDS']._serialized_end=2327
-  _globals['_QUEUERECEIPT']._serialized_start=2329
-  _globals['_QUEUERECEIPT']._serialized_end=2390
-  _globals['_TRANSACTRESPONSE']._serialized_start=2392
-  _globals['_TRANSACTRESPONSE']._serialized_end=2517
-  _globals['_MESSAGINGSERVICE']._serialized_start=2881
-  _globals['_MESSAGINGSERVICE']._serialized_end=3359
+  _globals['_SUBSCRIBEOPTIONS']._serialized_end=1175
+  _globals['_ACKNOWLEDGEMENT']._serialized_start=1177
+  _globals['_ACKNOWLEDGEMENT']._serialized_end=1260
+  _globals['_SUBSCRIBERESPONSE']._serialized_start=1263
+  _globals['_SUBSCRIBERESPONSE']._serialized_end=1402
+  _globals['_PARTITIONRECORDS']._serialized_start=1404
+  _globals['_PARTITIONRECORDS']._serialized_end=1512
+  _globals['_RECEIVEREQUEST']._serialized_start=1515
+  _globals['_RECEIVEREQUEST']._serialized_end=1659
+  _globals['_RECEIVERESPONSE']._serialized_start=1661
+  _globals['_RECEIVERESPONSE']._serialized_end=1740
+  _globals['_SETTLEREQUEST']._serialized_start=1742
+  _globals['_SETTLEREQUEST']._serialized_end=1834
+  _globals['_RECEIPTACTION']._serialized_start=1837
+  _globals['_RECEIPTACTION']._serialized_end=1966
+  _globals['_SETTLERESPONSE']._serialized_start=1968
+  _globals['_SETTLERESPONSE']._serialized_end=2033
+  _globals['_TRANSACTREQUEST']._serialized_start=2036
+  _globals['_TRANSACTREQUEST']._serialized_end=2270
+  _globals['_TOPICRECORDS']._serialized_start=2272
+  _globals['_TOPICRECORDS']._serialized_end=2349
+  _globals['_QUEUERECEIPT']._serialized_start=2351
+  _globals['_QUEUERECEIPT']._serialized_end=2412
+  _globals['_TRANSACTRESPONSE']._serialized_start=2414
+  _globals['_TRANSACTRESPONSE']._serialized_end=2539
+  _globals['_MESSAGINGSERVICE']._serialized_start=2903
+  _globals['_MESSAGINGSERVICE']._serialized_end=3381
 # @@protoc_insertion_point(module_scope)

@@ -355,6 +355,7 @@ class SubscribeOptions(_message.Message):
     OFFSET_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     MAX_UNACKNOWLEDGED_FIELD_NUMBER: _builtins.int
+    SKIP_DELETED_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """If empty, the stream reads all partitions and commits nothing."""
     subscriber_id: _builtins.str
@@ -370,6 +371,10 @@ class SubscribeOptions(_message.Message):
     max_unacknowledged: _builtins.int
     """The broker pauses while so many records, or 4 MiB, are unacknowledged. 0 selects 2,000. At most
     100,000.
+    """
+    skip_deleted: _builtins.bool
+    """Continue at the first remaining record if unread ones were deleted, for example by retention.
+    Otherwise, the stream ends with OffsetOutOfRange.
     """
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
@@ -388,10 +393,11 @@ class SubscribeOptions(_message.Message):
         offset: _builtins.int = ...,
         partitions: _abc.Iterable[_builtins.int] | None = ...,
         max_unacknowledged: _builtins.int = ...,
+        skip_deleted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["latest", b"latest", "offset", b"offset", "start", b"start", "timestamp_ms", b"timestamp_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "latest", b"latest", "max_unacknowledged", b"max_unacknowledged", "offset", b"offset", "partitions", b"partitions", "start", b"start", "subscriber_id", b"subscriber_id", "timestamp_ms", b"timestamp_ms", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "latest", b"latest", "max_unacknowledged", b"max_unacknowledged", "offset", b"offset", "partitions", b"partitions", "skip_deleted", b"skip_deleted", "start", b"start", "subscriber_id", b"subscriber_id", "timestamp_ms", b"timestamp_ms", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_start: _TypeAlias = _typing.Literal["latest", "timestamp_ms", "offset"]  # noqa: Y015
     _WhichOneofArgType_start: _TypeAlias = _typing.Literal["start", b"start"]  # noqa: Y015

@@ -34,6 +34,7 @@ class GroupValue(_message.Message):
     NEXT_EVENT_SEQUENCE_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     CLASSIC_FIELD_NUMBER: _builtins.int
+    KNOWN_TOPICS_FIELD_NUMBER: _builtins.int
     group_epoch: _builtins.int
     type: _builtins.str
     """"consumer" or "classic"."""
@@ -50,6 +51,10 @@ class GroupValue(_message.Message):
     def classic(self) -> Global___ClassicGeneration:
         """For a classic group: its latest generation."""
 
+    @_builtins.property
+    def known_topics(self) -> Global___KnownTopics:
+        """Absent if a release before 0.15.0 wrote the record."""
+
     def __init__(
         self,
         *,
@@ -61,16 +66,41 @@ class GroupValue(_message.Message):
         next_event_sequence: _builtins.int = ...,
         topics: _abc.Iterable[Global___TopicSize] | None = ...,
         classic: Global___ClassicGeneration | None = ...,
+        known_topics: Global___KnownTopics | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_empty_since_ms", b"_empty_since_ms", "classic", b"classic", "empty_since_ms", b"empty_since_ms"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_empty_since_ms", b"_empty_since_ms", "classic", b"classic", "empty_since_ms", b"empty_since_ms", "known_topics", b"known_topics"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_empty_since_ms", b"_empty_since_ms", "assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "classic", b"classic", "empty_since_ms", b"empty_since_ms", "group_epoch", b"group_epoch", "next_event_sequence", b"next_event_sequence", "topics", b"topics", "type", b"type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_empty_since_ms", b"_empty_since_ms", "assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "classic", b"classic", "empty_since_ms", b"empty_since_ms", "group_epoch", b"group_epoch", "known_topics", b"known_topics", "next_event_sequence", b"next_event_sequence", "topics", b"topics", "type", b"type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__empty_since_ms: _TypeAlias = _typing.Literal["empty_since_ms"]  # noqa: Y015
     _WhichOneofArgType__empty_since_ms: _TypeAlias = _typing.Literal["_empty_since_ms", b"_empty_since_ms"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__empty_since_ms) -> _WhichOneofReturnType__empty_since_ms | None: ...
 
 Global___GroupValue: _TypeAlias = GroupValue  # noqa: Y015
+
+@_typing.final
+class KnownTopics(_message.Message):
+    """The topics that a group subscribes to or has offsets in, as it last saw them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPICS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicSize]:
+        """A topic that does not exist has no ID."""
+
+    def __init__(
+        self,
+        *,
+        topics: _abc.Iterable[Global___TopicSize] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___KnownTopics: _TypeAlias = KnownTopics  # noqa: Y015
 
 @_typing.final
 class ClassicGeneration(_message.Message):

@@ -308,6 +308,7 @@ class QueueProgressValue(_message.Message):
     SESSION_COUNT_FIELD_NUMBER: _builtins.int
     DEAD_LETTERS_FIELD_NUMBER: _builtins.int
     FIRST_PARTITION_COUNT_FIELD_NUMBER: _builtins.int
+    STARTED_MS_FIELD_NUMBER: _builtins.int
     IDLE_SINCE_MS_FIELD_NUMBER: _builtins.int
     IDLE_EXPIRED_COUNT_FIELD_NUMBER: _builtins.int
     TAKEN_AHEAD_FIELD_NUMBER: _builtins.int
@@ -327,6 +328,8 @@ class QueueProgressValue(_message.Message):
     """The number of sessions at the time of the write. The next leader gives them time to reconnect."""
     first_partition_count: _builtins.int
     """The topic's partition count when the queue was created, or 0 if release 0.2.0 created it."""
+    started_ms: _builtins.int
+    """The Unix time at which the queue began at `latest` in its first partition, or 0."""
     idle_since_ms: _builtins.int
     """Written by releases before 0.15.0, and ignored."""
     idle_expired_count: _builtins.int
@@ -366,6 +369,7 @@ class QueueProgressValue(_message.Message):
         session_count: _builtins.int = ...,
         dead_letters: Global___DeadLetterBatch | None = ...,
         first_partition_count: _builtins.int = ...,
+        started_ms: _builtins.int = ...,
         idle_since_ms: _builtins.int = ...,
         idle_expired_count: _builtins.int = ...,
         taken_ahead: Global___TakenAhead | None = ...,
@@ -377,7 +381,7 @@ class QueueProgressValue(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "taken_ahead", b"taken_ahead"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "finished", b"finished", "first_partition_count", b"first_partition_count", "had_consumer", b"had_consumer", "idle_expired_count", b"idle_expired_count", "idle_since_ms", b"idle_since_ms", "lease_key", b"lease_key", "leases", b"leases", "message_ttl_ms", b"message_ttl_ms", "rejected_offsets", b"rejected_offsets", "reserved_offset", b"reserved_offset", "session_count", b"session_count", "start_offset", b"start_offset", "taken_ahead", b"taken_ahead"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "finished", b"finished", "first_partition_count", b"first_partition_count", "had_consumer", b"had_consumer", "idle_expired_count", b"idle_expired_count", "idle_since_ms", b"idle_since_ms", "lease_key", b"lease_key", "leases", b"leases", "message_ttl_ms", b"message_ttl_ms", "rejected_offsets", b"rejected_offsets", "reserved_offset", b"reserved_offset", "session_count", b"session_count", "start_offset", b"start_offset", "started_ms", b"started_ms", "taken_ahead", b"taken_ahead"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,61 @@
+"""Kafka consumers that default to `latest` skip nothing in a partition that they have never committed."""
+
+import time
+from contextlib import closing
+
+import pytest
+from confluent_kafka import Consumer, KafkaError, TopicPartition
+
+import logcluster.sync
+from logcluster.testing import InProcessCluster
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with InProcessCluster(kafka=True) as running, logcluster.sync.connect(running.bootstrap) as client:
+        yield client, {"bootstrap.servers": running.kafka_bootstrap, "log_level": 0}
+
+
+def send(client, topic, value, partition):
+    with client.producer() as producer:
+        producer.send(topic, value, partition=partition)
+
+
+def poll_until(consumer, is_done):
+    messages, deadline = [], time.monotonic() + 30
+    while not is_done(messages):
+        assert time.monotonic() < deadline, messages
+        if (message := consumer.poll(0.05)) is not None:
+            messages.append(message)
+    return messages
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_an_empty_and_an_added_partition_are_read_in_full_after_a_pause(cluster, protocol):
+    client, settings = cluster
+    topic, settings = protocol, settings | {"group.id": protocol, "group.protocol": protocol}
+    client.admin.create_topic(topic, partitions=2)
+    send(client, topic, b"old", 0)
+    with closing(Consumer(settings)) as consumer:
+        consumer.subscribe([topic])
+        assert not poll_until(consumer, lambda _: client.admin.groups.offsets(protocol))
+    client.admin.create_partitions(topic, 3)
+    send(client, topic, b"in the empty one", 1)
+    send(client, topic, b"in the added one", 2)
+    with closing(Consumer(settings)) as consumer:
+        consumer.subscribe([topic])
+        messages = poll_until(consumer, lambda found: len(found) == 2)
+    assert sorted(message.value() for message in messages) == [b"in the added one", b"in the empty one"]
+
+
+def test_a_group_is_told_of_records_that_were_deleted_unread(cluster):
+    client, settings = cluster
+    client.admin.create_topic("cut", partitions=1)
+    for _ in range(3):
+        send(client, "cut", b"record", 0)
+    with closing(Consumer(settings | {"group.id": "cut", "auto.offset.reset": "error"})) as consumer:
+        consumer.commit(offsets=[TopicPartition("cut", 0, 1)], asynchronous=False)
+        client.admin.delete_records({("cut", 0): 2})
+        consumer.subscribe(["cut"])
+        (message,) = poll_until(consumer, bool)
+    assert message.error().code() == KafkaError._AUTO_OFFSET_RESET

@@ -1,0 +1,116 @@
+"""A reader that starts at `latest` skips the records from before its start, and no others."""
+
+import asyncio
+from unittest.mock import patch
+
+import pytest
+from support.sim import backups
+
+from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
+from logcluster.broker.queues.host import LocalQueues
+from logcluster.model.errors import LeaderNotAvailable, OffsetOutOfRange
+
+
+async def send(client, value, *partitions, topic="t"):
+    async with client.producer() as producer:
+        for partition in partitions:
+            await producer.send(topic, value, partition=partition)
+    await asyncio.sleep(0.1)
+
+
+async def values(reader):
+    return sorted(record.value for record in await reader.read(100, timeout_ms=3_000))
+
+
+def play(script):
+    async def with_old_records(_world, client):
+        await client.admin.create_topic("t", partitions=2)
+        await send(client, b"old", 0, 1)
+        await script(client)
+
+    backups.play(with_old_records)
+
+
+def member(client, *topics, **options):
+    return client.consumer(*topics, group="g", start="latest", auto_commit_interval_ms=None, **options)
+
+
+def test_the_start_holds_although_the_member_never_commits():
+    async def script(client):
+        async with member(client, "t") as consumer:
+            assert await values(consumer) == []
+        await send(client, b"new", 0, 1)
+        async with member(client, "t") as consumer:
+            assert await values(consumer) == [b"new", b"new"]
+
+    play(script)
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_group_reads_an_added_partition_from_its_first_record(is_running):
+    async def script(client):
+        async with member(client, "t") as consumer:
+            assert await values(consumer) == []
+            if not is_running:
+                await consumer.close()
+            await client.admin.create_partitions("t", 3)
+            await send(client, b"added", 2)
+            if is_running:
+                assert await values(consumer) == [b"added"]
+        async with member(client, "t") as consumer:
+            assert await values(consumer) == [b"added"]
+
+    play(script)
+
+
+def test_a_partition_whose_leader_answers_late_waits_alone_and_skips_nothing():
+    look_up = EndOffsets.bounds
+
+    async def only_the_first(self, wanted):
+        return await look_up(self, {key: time_ms for key, time_ms in wanted.items() if key.partition == 0})
+
+    async def script(client):
+        with patch.object(EndOffsets, "bounds", only_the_first):
+            consumer = await member(client, "t").__aenter__()
+            assert await values(consumer) == []
+            await send(client, b"new", 0, 1)
+            assert await values(consumer) == [b"new"]
+            assert isinstance(consumer.last_error, LeaderNotAvailable)
+        assert await values(consumer) == [b"new"]
+        assert consumer.last_error is None
+        await consumer.close()
+
+    play(script)
+
+
+def test_a_consumer_without_a_group_is_told_if_an_added_partition_has_lost_records():
+    async def script(client):
+        async with client.consumer("t") as consumer:
+            await client.admin.create_partitions("t", 3)
+            await send(client, b"added", 2, 2)
+            await client.admin.delete_records({("t", 2): 1})
+            with pytest.raises(OffsetOutOfRange):
+                await consumer.read(1, timeout_ms=60_000)
+
+    play(script)
+
+
+@pytest.mark.parametrize("late", [0, 1])
+def test_a_queue_skips_nothing_new_in_a_partition_that_its_workers_reach_late(late):
+    led, hidden = LocalQueues._led, {late}
+
+    def without_hidden(self, topics):
+        leaderships, has_more = led(self, topics)
+        return [one for one in leaderships if one.replica.index not in hidden], has_more or bool(hidden)
+
+    async def script(client):
+        await client.admin.alter_group_config("g", {"queue.auto.offset.reset": "latest"})
+        async with client.queue("t", group="g") as queue:
+            assert await values(queue) == []
+            await send(client, b"new", late)
+            assert await values(queue) == []
+            hidden.clear()
+            assert await values(queue) == [b"new"]
+
+    with patch.object(LocalQueues, "_led", without_hidden):
+        play(script)

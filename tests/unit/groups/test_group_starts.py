@@ -1,0 +1,101 @@
+"""The start offsets that the coordinator stores for partitions without a commit."""
+
+from dataclasses import replace
+
+import pytest
+from support.core.group_bench import Bench
+
+from logcluster.core.coordinators.groups.starts import PROMPT_MS, Bounds
+from logcluster.wire.group_records import GroupRecordCodec
+
+
+def prepare(bench, text, start):
+    times = bench.now_ms, bench.wall_ms
+    return bench.accept(bench.coordinator.prepare_starts(bench.group, sorted(bench.parts(text)), start, *times))
+
+
+def store(bench, word, bounds, start):
+    found = {bench.part(word): Bounds(*bounds)}
+    bench.accept(bench.coordinator.store_starts(bench.group, found, start, bench.now_ms, bench.wall_ms))
+
+
+def test_only_what_is_created_after_the_subscription_starts_at_zero():
+    bench = Bench(t=1, log_old=1, other=1)
+    bench.join("a", "t", "awaited", regex="log_.*")
+    assert bench.fetch() == {}
+    bench.fail_over()
+    bench.topics.grow("t", 2)
+    bench.topics.create("awaited", 1)
+    bench.topics.create("log_new", 1)
+    bench.join("b", "other")
+    assert bench.fetch() == {"awaited-0": 0, "log_new-0": 0, "t-1": 0}
+    bench.topics.create("other", 1)
+    bench.look_at_topics()
+    assert bench.fetch("other-0") == {"other-0": 0}
+
+
+@pytest.mark.parametrize("occasion", ["join", "commit", "fetch", "sweep"])
+def test_a_partition_that_is_added_during_a_pause_starts_at_zero(occasion):
+    bench = Bench(t=2)
+    bench.commit(None, "t-0", 5)
+    bench.topics.grow("t", 3)
+    {
+        "join": lambda: bench.join("a", "t"),
+        "commit": lambda: bench.commit(None, "t-0", 5),
+        "fetch": lambda: prepare(bench, "t-2", "unknown"),
+        "sweep": bench.sweep,
+    }[occasion]()
+    assert bench.fetch() == {"t-0": 5, "t-2": 0}
+    if occasion != "join":
+        bench.delete_offsets(("t", None, 2))
+        bench.sweep()
+        assert bench.fetch() == {"t-0": 5}
+
+
+def test_a_group_of_an_earlier_release_takes_its_topics_as_old():
+    bench = Bench(t=2)
+    bench.join("a", regex="t")
+    bench.group.value = replace(bench.group.value, known_topics=None)
+    bench.look_at_topics()
+    assert bench.fetch() == {}
+
+
+def test_neither_a_forbidden_topic_nor_a_restored_one_gets_offsets():
+    bench = Bench()
+    bench.join("a", regex=".*", principal="ann")
+    bench.topics.forbidden.add(("ann", "secret"))
+    bench.topics.create("secret", 1)
+    restored = bench.topics.create("restored", 1)
+    bench.topics.is_copy = lambda topic_id: topic_id == restored
+    bench.look_at_topics()
+    assert bench.fetch() == {}
+
+
+def test_a_late_start_goes_back_to_the_join_and_never_replaces_a_commit():
+    bench = Bench(t=2, u=1)
+    joined_ms = bench.wall_ms
+    bench.join("a", "t")
+    assert prepare(bench, "t-0 u-0", "latest") == {bench.part("t-0"): None}
+    bench.pass_time(PROMPT_MS + 1)
+    assert prepare(bench, "t-0", "latest") == {bench.part("t-0"): joined_ms}
+    bench.commit("a", "t-1", 2)
+    for word in ("t-0", "t-1"):
+        store(bench, word, (0, 7, 9), "latest")
+    assert bench.fetch() == {"t-0": 7, "t-1": 2}
+
+
+@pytest.mark.parametrize(
+    ("bounds", "stored"), [((0, 0, 0), 0), ((5, 5, 5), 5), ((0, 0, 9), 0), ((0, 9, 9), None), ((5, 5, 9), None)]
+)
+def test_a_kafka_client_gets_a_start_only_where_its_reset_policy_makes_no_difference(bounds, stored):
+    bench = Bench(t=1)
+    bench.join("a", "t")
+    store(bench, "t-0", bounds, "unknown")
+    assert bench.fetch("t-0") == {"t-0": stored}
+
+
+def test_the_known_topics_are_stored():
+    bench, codec = Bench(t=1), GroupRecordCodec()
+    bench.join("a", "t", "missing")
+    for record in bench.store.values():
+        assert codec.decode(*codec.encode(record)) == record
