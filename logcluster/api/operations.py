@@ -201,6 +201,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
     },
     "logcluster.internal.v1.TransactionCoordinatorService": {
         "AddToTransaction": Operation.ACT_AS_NODE,
+        "ReportRefusals": Operation.ACT_AS_NODE,
     },
     "logcluster.internal.v1.ConsumeService": {
         "Link": Operation.ACT_AS_NODE,
@@ -216,6 +217,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "WriteMarkers": Operation.ACT_AS_NODE,
         "EndOffsets": Operation.ACT_AS_NODE,
         "EndSettlements": Operation.ACT_AS_NODE,
+        "FindBatches": Operation.ACT_AS_NODE,
     },
 }
 

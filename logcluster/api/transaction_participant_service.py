@@ -13,6 +13,7 @@ from logcluster.api.deadlines import remaining_ms
 from logcluster.broker.replication.transactions import TransactionEnd
 from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.partitions import check_partition_count
+from logcluster.broker.requests.refused_batches import StoredBatches
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import TopicId, TopicIdPartition
@@ -23,7 +24,7 @@ from logcluster.rpc.lane.context import DirectCall
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as pb, transactions_pb2_grpc
 from logcluster.wire.status import error_detail
 from logcluster.wire.transaction_identity import OUTCOME_FROM_MESSAGE
-from logcluster.wire.transaction_records import queue_from_message
+from logcluster.wire.transaction_records import queue_from_message, refused_batch_from_message
 
 Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent."""
@@ -52,7 +53,10 @@ class QueueHost(Protocol):
 class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipantServiceServicer):
     """Serves `TransactionParticipantService` to other brokers."""
 
-    def __init__(self, *, markers: MarkerHandler, offsets: OffsetHost, queues: QueueHost) -> None:
+    def __init__(
+        self, *, markers: MarkerHandler, offsets: OffsetHost, queues: QueueHost, batches: StoredBatches
+    ) -> None:
+        self._batches = batches
         self._markers = markers
         self._offsets = offsets
         self._queues = queues
@@ -111,6 +115,14 @@ class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipan
         )
         return pb.EndSettlementsResponse()
 
+    async def FindBatches(  # noqa: N802  # the service's name
+        self, request: pb.FindBatchesRequest, context: Context
+    ) -> pb.FindBatchesResponse:
+        """See `StoredBatches.has_all`."""
+        partition = TopicIdPartition(TopicId(request.partition.topic_id), request.partition.partition)
+        batches = list(map(refused_batch_from_message, request.batches))
+        return pb.FindBatchesResponse(has_all=await self._batches.has_all(_identity(request), partition, batches))
+
 
 def _read_markers(request: pb.WriteMarkersRequest) -> tuple[list[tuple[TransactionEnd, TopicIdPartition]], list[int]]:
     """Return the markers, and how many of them each transaction has."""
@@ -150,7 +162,7 @@ def _response(outcomes: Iterable[LogClusterError | None], counts: Sequence[int])
     return response
 
 
-def _identity(request: pb.EndOffsetsRequest | pb.EndSettlementsRequest) -> TransactionIdentity:
+def _identity(request: pb.EndOffsetsRequest | pb.EndSettlementsRequest | pb.FindBatchesRequest) -> TransactionIdentity:
     transaction = request.transaction
     return TransactionIdentity(transaction.transactional_id, transaction.producer_id, transaction.producer_epoch)
 

@@ -6,7 +6,7 @@ call.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from logcluster.api.deadlines import remaining_ms
 from logcluster.api.prepared_transactions import PreparedTransactionMethods
@@ -23,11 +23,11 @@ from logcluster.core.coordinators.transactions.requests import (
     InitTransactions,
 )
 from logcluster.model.errors import InvalidRequest, LogClusterError
-from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.ids import TOPIC_ID_SIZE_BYTES, TopicId, TopicIdPartition
 from logcluster.model.limits import (
     TRANSACTION_PARTICIPANTS_MAX,
 )
-from logcluster.model.transactions import TransactionIdentity
+from logcluster.model.transactions import RefusalReport, ReportRefusals, TransactionIdentity
 from logcluster.rpc.callers import caller_of
 from logcluster.wire.coverage import coverage_fields
 from logcluster.wire.gen.logcluster.internal.v1 import (
@@ -37,11 +37,10 @@ from logcluster.wire.gen.logcluster.internal.v1 import (
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
 from logcluster.wire.status import error_detail
 from logcluster.wire.transaction_identity import OUTCOME_FROM_MESSAGE
-from logcluster.wire.transaction_records import queue_from_message
+from logcluster.wire.transaction_records import queue_from_message, refusals_from_message
 
 Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent."""
-TOPIC_ID_SIZE_BYTES: Final = 16
 
 
 class TransactionServicer(PreparedTransactionMethods):
@@ -191,8 +190,9 @@ class TransactionServicer(PreparedTransactionMethods):
 class TransactionCoordinatorServicer(internal.TransactionCoordinatorServiceServicer):
     """Serves brokers that add a participant to a transaction before they write to it. Lane only."""
 
-    def __init__(self, host: TransactionHost) -> None:
+    def __init__(self, host: TransactionHost, note_refusals: ReportRefusals) -> None:
         self._host = host
+        self._note_refusals = note_refusals
 
     async def AddToTransaction(  # noqa: N802
         self, request: internal_pb.AddToTransactionRequest, context: Context
@@ -217,6 +217,17 @@ class TransactionCoordinatorServicer(internal.TransactionCoordinatorServiceServi
             timeout_ms=max(1, remaining_ms(context) * 9 // 10),
         )
         return internal_pb.AddToTransactionResponse(number=number)
+
+    async def ReportRefusals(  # noqa: N802
+        self, request: internal_pb.ReportRefusalsRequest, context: Context
+    ) -> internal_pb.ReportRefusalsResponse:
+        """Record that batches of a transaction were refused. Cancellation: it may be recorded."""
+        principal = request.unauthorized_principal if request.HasField("unauthorized_principal") else None
+        report = RefusalReport(
+            _identity(request.transaction), refusals_from_message(request.refusals), request.announced, principal
+        )
+        await self._note_refusals(report, timeout_ms=remaining_ms(context))
+        return internal_pb.ReportRefusalsResponse()
 
 
 def _identity(message: pb.TransactionIdentity) -> TransactionIdentity:

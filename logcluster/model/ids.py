@@ -6,11 +6,12 @@ Absent values are `None` here; the -1 of the record format exists only in `recor
 
 from __future__ import annotations
 
-from typing import NamedTuple, NewType
+from typing import Final, NamedTuple, NewType
 
 BrokerId = NewType("BrokerId", int)
 TopicId = NewType("TopicId", bytes)
 """16 random bytes given at creation; a topic created again under its old name gets a new one."""
+TOPIC_ID_SIZE_BYTES: Final = 16
 PartitionIndex = NewType("PartitionIndex", int)
 Offset = NewType("Offset", int)
 """Number of a record in its partition; never reused, never changed."""

@@ -328,6 +328,8 @@ PROBES: Final[Mapping[str, str]] = {
     "transactions.add.waits_for_previous": "a transaction started while the previous one was still completing",
     "transactions.continued.given_up": "a coordinator aborted a transaction that may have started unverified",
     "transactions.continued.waits_for_previous": "a continuing transaction was ended before the previous one completed",
+    "transactions.refusal.commit_failed": "a commit aborted its transaction, which lacked a refused batch",
+    "transactions.refusal.unreported": "a leader could not tell a coordinator of a refused batch",
     "transactions.end.repeated": "a request ended a transaction that had already ended",
     "transactions.end.repeated_in_epoch": "a producer that keeps its epoch ended a transaction without participants",
     "transactions.epochs.used_up": "a transactional ID got a new producer ID because its epochs were exhausted",

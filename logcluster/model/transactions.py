@@ -77,3 +77,62 @@ class AddToTransaction(Protocol):
         Cancellation: they may be part of it.
         """
         ...
+
+
+class RefusedBatch(NamedTuple):
+    """A batch that a leader has refused, and that its producer may send again, whole or in parts.
+
+    Attributes:
+        topic: empty if the request gave `topic_id`.
+        base_timestamp_ms: of its first record. It tells the batch from another one that reuses its sequences.
+    """
+
+    topic: str
+    topic_id: bytes
+    partition: int
+    base_sequence: int
+    record_count: int
+    base_timestamp_ms: int
+
+
+class Refusals(NamedTuple):
+    """What leaders have refused of one transaction.
+
+    Attributes:
+        batches: the transaction can commit only if these have been stored since.
+        is_final: it can only be aborted.
+    """
+
+    batches: tuple[RefusedBatch, ...] = ()
+    is_final: bool = False
+
+
+FINAL_REFUSAL: Final = Refusals(is_final=True)
+
+
+class RefusalReport(NamedTuple):
+    """A leader's report to a transaction's coordinator.
+
+    Attributes:
+        is_announced: the producer starts its transactions at the coordinator, so a batch belongs to none before that.
+        unauthorized_principal: the sender, if it may not use the transactional id. It can then affect only a
+            transaction of its own.
+    """
+
+    transaction: TransactionIdentity
+    refusals: Refusals
+    is_announced: bool = False
+    unauthorized_principal: str | None = None
+
+
+class ReportRefusals(Protocol):
+    """A request to a transaction's coordinator to record refused batches."""
+
+    async def __call__(self, report: RefusalReport, *, timeout_ms: int) -> None:
+        """Return when the transaction can no longer commit without the batches.
+
+        Raises:
+            LogClusterError: the coordinator could not be reached. Repeating the report is harmless.
+        Cancellation: it may be recorded.
+        """
+        ...

@@ -22,6 +22,7 @@ from logcluster.broker.requests.node_settings import NodeSettingRequests
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.produce import ProduceHandler
+from logcluster.broker.requests.refused_batches import RefusalReporter
 from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt.topics import TopicMap
@@ -94,6 +95,13 @@ class ContextBuilder:
         environment.settings.watch(lambda current: current.pools, pools.resize)
         hosted, link = HostedReplicas(broker.replicas, clock), TransactionLink(components)
         broker.replicas.bound_producers(producers := ProducerBudget(pools["producers"]))
+        refusals = RefusalReporter(
+            link.report_refusals,
+            broker.replicas.hosted,
+            access=access,
+            clock=clock,
+            may_be_replaced=broker.isolation.may_be_replaced,
+        )
         produce = ProduceHandler(
             broker.replicas.hosted,
             clock=clock,
@@ -104,6 +112,7 @@ class ContextBuilder:
             joiner=TransactionJoiner(
                 link if config.is_broker else None, clock=clock, may_be_replaced=broker.isolation.may_be_replaced
             ),
+            refusals=refusals if config.is_broker else None,
             storage=broker.storage_quotas,
             new_logs=broker.replicas.new_logs,
             turn_end=self._turn_end,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from typing import Final
 
 from logcluster.api.transaction_participant_service import TransactionParticipantServicer
 from logcluster.api.transaction_service import TransactionCoordinatorServicer, TransactionServicer
@@ -13,9 +14,12 @@ from logcluster.broker.coordinators.transactions.coordinator_client import Coord
 from logcluster.broker.coordinators.transactions.host import LocalTransactionHost
 from logcluster.broker.coordinators.transactions.participants import ClusterParticipants
 from logcluster.broker.coordinators.transactions.prepared import LocalPreparedHost
+from logcluster.broker.coordinators.transactions.resent_batches import ResentBatches
 from logcluster.broker.coordinators.transactions.stored_ids import StoredIds
+from logcluster.broker.peers import Peers
 from logcluster.broker.requests.markers import MarkerHandler
 from logcluster.broker.requests.prepared_records import PreparedRecordChecks
+from logcluster.broker.requests.refused_batches import StoredBatches
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
 from logcluster.config.sections import TransactionsSection
 from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
@@ -24,7 +28,7 @@ from logcluster.metrics.transaction_sources import TransactionSource
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
 from logcluster.model.queues import QueuePartitionKey
-from logcluster.model.transactions import Outcome, TransactionIdentity
+from logcluster.model.transactions import Outcome, RefusalReport, TransactionIdentity
 from logcluster.node.component import Component, Components, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
@@ -35,6 +39,8 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2_grpc as internal
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2_grpc
 from logcluster.wire.transaction_records import TransactionRecordCodec
+
+REFUSALS_FEATURE_LEVEL: Final = 5
 
 
 class Transactions(Component):
@@ -51,6 +57,7 @@ class Transactions(Component):
         shared = context.components.require(CoordinatorStore)
         self._check_prepared = PreparedRecordChecks(context.image, clock=clock, disk=context.disk)
         self._markers = MarkerHandler(context.replicas, clock=clock)
+        self._batches = StoredBatches(context.replicas, disk=context.disk)
         self._scope = TaskScope("transactions", on_fault=context.on_fault)
         coordinator, codec = TransactionCoordinator(_settings(section)), TransactionRecordCodec()
         coordinator.pool = context.pools["transactions"]
@@ -82,6 +89,9 @@ class Transactions(Component):
             topic=topic,
             image=context.image,
             participants=participants,
+            resent=ResentBatches(
+                self._batches, peers=Peers(channels, broker_id=context.node_id, clock=clock), image=context.image
+            ),
             ids=context.producer_ids,
             clock=clock,
             scope=self._scope,
@@ -97,7 +107,7 @@ class Transactions(Component):
             scope=self._scope,
             pool=context.pools["prepared_transactions"],
         )
-        client = CoordinatorClient(
+        self._client = CoordinatorClient(
             topic,
             local=self.host.add,
             broker_id=context.node_id,
@@ -105,13 +115,18 @@ class Transactions(Component):
             clock=clock,
             is_isolated=context.isolation.is_isolated,
         )
-        self.add = AddBatcher(client, scope=self._scope)
+        self.add = AddBatcher(self._client, scope=self._scope)
         context.storage_quotas.waiting += (self.prepared.waiting_sizes,)
         context.settings.watch(lambda current: current.transactions, partial(self._reconfigure, coordinator))
 
     def _reconfigure(self, coordinator: TransactionCoordinator, section: TransactionsSection) -> None:
         coordinator.settings = _settings(section)
         self.host.sweep_interval.set_length(section.id_expiration_check_interval_ms)
+
+    async def report_refusals(self, report: RefusalReport, *, timeout_ms: int) -> None:
+        """See `ReportRefusals`. Coordinators of release 0.14.0 do not know the request."""
+        if self._context.image().feature_level >= REFUSALS_FEATURE_LEVEL and self.topic.exists:
+            await self._client.report_refusals(report, local=self.host.note_refusals, timeout_ms=timeout_ms)
 
     def requests(self) -> TransactionRequests:
         """Create the entry point for the transaction requests of one listener."""
@@ -128,12 +143,13 @@ class Transactions(Component):
         )
         servicer = TransactionServicer(self.requests(), prepared, coordinator_id=context.node_id)
         server.add_public(transactions_pb2_grpc.add_TransactionServiceServicer_to_server, servicer)
-        coordinator = TransactionCoordinatorServicer(self.host)
+        coordinator = TransactionCoordinatorServicer(self.host, self.host.note_refusals)
         server.add_internal(internal.add_TransactionCoordinatorServiceServicer_to_server, coordinator)
         participants = TransactionParticipantServicer(
             markers=self._markers,
             offsets=context.components.require(Groups).host,
             queues=context.components.require(Queues).host,
+            batches=self._batches,
         )
         server.add_internal(internal.add_TransactionParticipantServiceServicer_to_server, participants)
 
@@ -182,6 +198,10 @@ class TransactionLink:
             is_announced=is_announced,
             timeout_ms=timeout_ms,
         )
+
+    async def report_refusals(self, report: RefusalReport, *, timeout_ms: int) -> None:
+        """See `ReportRefusals`."""
+        await self._components.require(Transactions).report_refusals(report, timeout_ms=timeout_ms)
 
 
 class _QueueLink:

@@ -32,7 +32,7 @@ from logcluster.core.coordinators.transactions.records import (
 from logcluster.model.errors import CorruptMessage
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey
-from logcluster.model.transactions import Outcome
+from logcluster.model.transactions import Outcome, Refusals, RefusedBatch
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2, transaction_records_pb2 as pb
 
 _ID = b"I"
@@ -111,6 +111,8 @@ def _id(value: IdValue) -> bytes:
         ended.producer_id, ended.producer_epoch, ended.number = last.producer
         ended.committed, ended.cause = last.outcome == "commit", last.cause
         ended.next_producer_id, ended.next_producer_epoch, ended.next_number = last.following
+    if value.refusals is not None:
+        message.refusals.CopyFrom(refusals_to_message(value.refusals))
     return message.SerializeToString()
 
 
@@ -124,6 +126,7 @@ def _id_value(message: pb.TransactionalIdValue) -> IdValue:
         timeout_ms=message.timeout_ms,
         used_ms=message.used_ms,
         principal=message.principal,
+        refusals=refusals_from_message(message.refusals) if message.HasField("refusals") else None,
         last=None
         if last is None
         else EndedTransaction(
@@ -134,6 +137,22 @@ def _id_value(message: pb.TransactionalIdValue) -> IdValue:
             following=ProducerKey(last.next_producer_id, last.next_producer_epoch, last.next_number),
         ),
     )
+
+
+def refusals_to_message(refusals: Refusals) -> pb.Refusals:
+    return pb.Refusals(batches=map(refused_batch_to_message, refusals.batches), final=refusals.is_final)
+
+
+def refusals_from_message(message: pb.Refusals) -> Refusals:
+    return Refusals(tuple(map(refused_batch_from_message, message.batches)), message.final)
+
+
+def refused_batch_to_message(batch: RefusedBatch) -> pb.RefusedBatch:
+    return pb.RefusedBatch(**batch._asdict())
+
+
+def refused_batch_from_message(message: pb.RefusedBatch) -> RefusedBatch:
+    return RefusedBatch._make(getattr(message, name) for name in RefusedBatch._fields)
 
 
 def _open(value: OpenValue) -> bytes:

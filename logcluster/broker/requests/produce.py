@@ -24,6 +24,7 @@ from logcluster.broker.requests.batch_checks import BatchChecks, Prepare, produc
 from logcluster.broker.requests.batch_keys import watch_keys
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
 from logcluster.broker.requests.produce_call import IncomingBatch, OnAppend, OnError, ProduceCall
+from logcluster.broker.requests.refused_batches import RefusalReporter
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.broker.requests.transactional_batches import (
     WAITING_SIZE_BYTES_MAX,
@@ -75,6 +76,7 @@ class ProduceHandler:
         turns: the budget that all long-running work on this event loop shares.
         deep_check: validate every record of each batch, not only its header and checksum.
         joiner: adds partitions to transactions; if None, transactional batches are refused.
+        refusals: tells coordinators of the transactional batches that are refused.
         new_logs: creates the files of many logs together; if None, the first batch of each log does.
         turn_end: see `AppendBatcher`.
     """
@@ -90,6 +92,7 @@ class ProduceHandler:
         access: Access,
         storage: StorageQuotas | None = None,
         joiner: TransactionJoiner | None = None,
+        refusals: RefusalReporter | None = None,
         new_logs: NewLogs | None = None,
         turn_end: TurnEnd | None = None,
         producers: ProducerBudget | None = None,
@@ -99,6 +102,8 @@ class ProduceHandler:
         self.may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False
         """See `Isolation.may_be_replaced`."""
         self._joiner = joiner or TransactionJoiner(None, clock=clock)
+        self._refusals = refusals
+        self._note_refusal = None if refusals is None else refusals.note
         self._access = access
         self._storage = storage or StorageQuotas(tuple)
         self._clock = clock
@@ -117,6 +122,8 @@ class ProduceHandler:
         """Give up what is not appended yet."""
         await self._checks.close()
         await self._joiner.close()
+        if self._refusals is not None:
+            await self._refusals.close()
 
     def open(
         self,
@@ -146,7 +153,16 @@ class ProduceHandler:
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
         # Without names, which take as long as the rest.
         return ProduceCall(
-            caller, on_append, on_error, on_end, acks_all, deadline_ms, transactional_id, is_announced, self.errors
+            caller,
+            on_append,
+            on_error,
+            on_end,
+            acks_all,
+            deadline_ms,
+            transactional_id,
+            is_announced,
+            self.errors,
+            self._note_refusal,
         )
 
     def append(

@@ -102,6 +102,7 @@ class ProduceCall:
     __slots__ = (
         "_error_counts",
         "_on_error",
+        "_on_transactional_error",
         "acks_all",
         "caller",
         "count",
@@ -124,6 +125,7 @@ class ProduceCall:
         transactional_id: str,
         is_announced: bool,
         error_counts: Counter[str],
+        on_transactional_error: Callable[[ProduceCall, IncomingBatch, LogClusterError], None] | None,
     ) -> None:
         self.caller = caller
         self.on_append = on_append
@@ -134,15 +136,18 @@ class ProduceCall:
         self.transactional_id = transactional_id
         self.is_announced = is_announced
         self._error_counts = error_counts
+        self._on_transactional_error = on_transactional_error
         self.count = 1
         """The unsettled batches, plus one until the listener has passed on all of them."""
         self.size_bytes = 0
         """The size of the records, for quotas."""
 
     def refuse(self, batch: IncomingBatch, error: LogClusterError) -> None:
-        """Report the error of a batch, without settling it."""
+        """Report the error of a batch, without settling it. Until the call ends, a later error can replace it."""
         self._error_counts[type(error).__name__] += 1
         self._on_error(batch, error)
+        if self.transactional_id and self._on_transactional_error is not None:
+            self._on_transactional_error(self, batch, error)
         batch.data = b""
 
     def fail(self, batch: IncomingBatch, error: LogClusterError) -> None:

@@ -1,4 +1,4 @@
-"""Scenarios of Kafka clients: responses that make librdkafka lose or repeat a batch, and a late commit (P1, P4, P6)."""
+"""Scenarios of Kafka clients: responses that make librdkafka lose or repeat a batch, and commits (P1, P4, P5, P6)."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.member import GROUP, Member
 from logcluster.sim.workload.kafka.producer import ACKS_ALL, OUT_OF_ORDER_SEQUENCE, InDoubt, new_identity
+from logcluster.sim.workload.kafka.transactions import TransactionalProducer
 from logcluster.workloads.records import SentRecord
 from logcluster.workloads.voice import Operation
 
@@ -180,6 +181,27 @@ async def _overload(stage: Stage) -> None:
     await producer.flush()
 
 
+async def _commit_after_refusal(stage: Stage) -> None:
+    await stage.create_topic(TOPIC, stage.others(), max_message_bytes=200)
+    client = _Client(stage)
+    producer = TransactionalProducer(client.cluster, "bank", timeout_ms=PATIENCE_MS)
+
+    async def commit() -> bool:
+        await producer.start()
+        try:
+            await producer.add([(TOPIC, 0)])
+            refused = producer.send_nowait(TOPIC, 0, bytes(300), timestamp_ms=client.process.clock.now_ms())
+            await asyncio.wait([refused])  # like aiokafka, it does not look at the result
+            await producer.end(commits=True)
+        except LogClusterError:
+            return False
+        finally:
+            await producer.close()
+        return True
+
+    stage.expect(not await client.run(commit()), "partial-transaction", "it committed without its refused batch")
+
+
 async def _joined_member(stage: Stage) -> tuple[_Client, Member]:
     await stage.create_topic(TOPIC, stage.others())
     client = _Client(stage)
@@ -259,6 +281,16 @@ SCENARIOS: Final = (
         ablation="kafka-overload-is-retried",
         expected=frozenset({"duplicate"}),
         play=_overload,
+        options=_OPTIONS,
+    ),
+    Scenario(
+        name="commit-after-a-refusal",
+        title="A producer ignores that one of its batches was refused, and commits the transaction",
+        source="aiokafka's transactional producer",
+        safeguard="the coordinator records a refused batch, and aborts a transaction that would commit without it",
+        ablation="refusal-prevents-commit",
+        expected=frozenset({"partial-transaction"}),
+        play=_commit_after_refusal,
         options=_OPTIONS,
     ),
     Scenario(

@@ -20,6 +20,7 @@ from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.produce_call import IncomingBatch, Position
 from logcluster.broker.requests.producers import ProducerIdRequests
+from logcluster.broker.requests.refused_batches import StoredBatches
 from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.client.fetching.chunk import Chunk
 from logcluster.core.metadata.registrations import PartitionRegistration
@@ -117,7 +118,10 @@ class Broker:
         )
         others: Any = None
         self.participant = TransactionParticipantServicer(
-            markers=MarkerHandler(finder, clock=self.clock), offsets=others, queues=others
+            batches=StoredBatches(finder, disk=InlineDisk()),
+            markers=MarkerHandler(finder, clock=self.clock),
+            offsets=others,
+            queues=others,
         )
 
     def _by_id(self, topic_id: TopicId, index: int) -> Partition:

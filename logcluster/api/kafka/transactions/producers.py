@@ -184,5 +184,7 @@ class KafkaTransactionRequests:
                 # librdkafka aborts a transaction that never started. The coordinator takes that for an attempt to abort
                 # the previous, committed one, and its error would be fatal.
                 return response(error_code=0)
+            if keeps_epoch and error.facts.get("cause") == "refusal":
+                return response(error_code=InvalidTransactionState.code)  # the usual code would blame another producer
             return response(error_code=END_TXN_CODES(error, request.version))
         return response(error_code=0, producer_id=following.producer_id, producer_epoch=following.producer_epoch)

@@ -22,11 +22,12 @@ from logcluster.broker.coordinators.transactions.marker_sender import (
     PendingMarkers,
     WaitResult,
 )
+from logcluster.broker.coordinators.transactions.resent_batches import ResentBatches
 from logcluster.broker.coordinators.transactions.stored_ids import StoredIds
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.core.coordinators.coverage import Coverage
 from logcluster.core.coordinators.machine import Result
-from logcluster.core.coordinators.transactions.coordinator import REASONS, TransactionCoordinator
+from logcluster.core.coordinators.transactions.coordinator import REASONS, EndResponse, TransactionCoordinator
 from logcluster.core.coordinators.transactions.records import (
     IdRecord,
     OpenRecord,
@@ -39,6 +40,7 @@ from logcluster.core.coordinators.transactions.requests import (
     InitTransactions,
     TransactionDescription,
     TransactionListing,
+    UncheckedBatches,
 )
 from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
 from logcluster.core.metadata.image import MetadataImage
@@ -51,7 +53,7 @@ from logcluster.model.errors import (
 from logcluster.model.ids import TopicIdPartition, TopicPartition
 from logcluster.model.limits import TRANSACTION_EPOCH_MAX
 from logcluster.model.queues import QueuePartitionKey
-from logcluster.model.transactions import Outcome, TransactionIdentity
+from logcluster.model.transactions import Outcome, RefusalReport, RefusedBatch, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.interval import Interval
@@ -61,6 +63,8 @@ log = get_logger("transactions")
 
 ADD_WAIT_MS_MAX: Final = 2_000
 """How long an addition waits for the previous transaction. On a Kafka connection, other requests wait behind it."""
+CHECK_TIMEOUT_MS_MAX: Final = 10_000
+"""How long a commit waits for the leaders of partitions that have refused batches."""
 RECHECK_MS: Final = 1_000
 LIST_TIMEOUT_MS: Final = 10_000
 RETRY_PAUSE_MS: Final = 5
@@ -80,7 +84,7 @@ class LocalTransactionHost(Listener):
         sweep_interval_ms: the time between two searches for unused transactional ids.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the services of a node
         self,
         coordinator: TransactionCoordinator,
         runtime: CoordinatorRuntime,
@@ -88,6 +92,7 @@ class LocalTransactionHost(Listener):
         topic: InternalTopic,
         image: Callable[[], MetadataImage],
         participants: Participants,
+        resent: ResentBatches,
         ids: ProducerIds,
         clock: Clock,
         scope: TaskScope,
@@ -97,6 +102,7 @@ class LocalTransactionHost(Listener):
         self._coordinator = coordinator
         self._runtime = runtime
         self._topic = topic
+        self._resent = resent
         self._ids = ids
         self._clock = clock
         self._stored = stored
@@ -254,6 +260,13 @@ class LocalTransactionHost(Listener):
             timeout_ms=timeout_ms,
         )
 
+    async def note_refusals(self, report: RefusalReport, *, timeout_ms: int) -> None:
+        """See `ReportRefusals`."""
+        decide = self._coordinator.note_refusals
+        await self._ask(
+            report.transaction.transactional_id, lambda entity, *now: decide(entity, report, *now), timeout_ms
+        )
+
     async def end(
         self,
         transaction: TransactionIdentity,
@@ -268,7 +281,7 @@ class LocalTransactionHost(Listener):
         Args:
             continues, keeps_epoch: see `TransactionCoordinator.end`.
 
-        Raises: as `TransactionCoordinator.end` and `CoordinatorRuntime.submit`.
+        Raises: as `TransactionCoordinator.end`, `ResentBatches.check` and `CoordinatorRuntime.submit`.
         Cancellation: it may be done.
         """
         deadline_ms = self._clock.monotonic_ms() + timeout_ms
@@ -276,8 +289,9 @@ class LocalTransactionHost(Listener):
         if transaction.producer_epoch >= TRANSACTION_EPOCH_MAX and not keeps_epoch:
             new_producer_id = await self._new_producer_id(deadline_ms)
         transactional_id = transaction.transactional_id
+        stored: dict[RefusedBatch, bool] = {}
 
-        def decide(entity: TransactionalId, now_ms: int, wall_ms: int) -> Result[TransactionRecord, ProducerKey]:
+        def decide(entity: TransactionalId, now_ms: int, wall_ms: int) -> Result[TransactionRecord, EndResponse]:
             return self._coordinator.end(
                 entity,
                 transaction,
@@ -287,11 +301,20 @@ class LocalTransactionHost(Listener):
                 wall_ms,
                 continues=continues,
                 keeps_epoch=keeps_epoch,
+                stored=stored,
             )
 
         ask = partial(self._ask, transactional_id, decide)
-        must_wait = self._is_continued(transactional_id)
-        return await self._behind_the_last(transactional_id, ask, deadline_ms, must_wait=must_wait)
+        while True:
+            must_wait = self._is_continued(transactional_id)
+            response = await self._behind_the_last(transactional_id, ask, deadline_ms, must_wait=must_wait)
+            if isinstance(response, ProducerKey):
+                return response
+            if not isinstance(response, UncheckedBatches):
+                raise response
+            stored |= await self._resent.check(
+                transaction, response.batches, timeout_ms=min(self._remaining_ms(deadline_ms), CHECK_TIMEOUT_MS_MAX)
+            )
 
     async def _new_producer_id(self, deadline_ms: int) -> int:
         try:

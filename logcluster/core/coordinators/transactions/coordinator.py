@@ -7,8 +7,9 @@ the next epoch. A transaction waits until the previous one has fully completed.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
+from types import MappingProxyType
 from typing import Final, TypeVar
 
 from logcluster.core.coordinators.machine import Coordinator, Result
@@ -24,12 +25,14 @@ from logcluster.core.coordinators.transactions.records import (
     ProducerKey,
     TransactionRecord,
 )
+from logcluster.core.coordinators.transactions.refusals import merge_refusals
 from logcluster.core.coordinators.transactions.requests import (
     InitResult,
     InitTransactions,
     TransactionDescription,
     TransactionListing,
     TransactionSettings,
+    UncheckedBatches,
 )
 from logcluster.core.coordinators.transactions.transactional_id import TransactionalId, check_transactional_id
 from logcluster.model.errors import (
@@ -48,7 +51,7 @@ from logcluster.model.internal_topics import TRANSACTION_TOPIC
 from logcluster.model.limits import INSTANCE_ID_BYTES_MAX, TRANSACTION_EPOCH_MAX
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePartitionKey
-from logcluster.model.transactions import Outcome, TransactionIdentity, name_of
+from logcluster.model.transactions import Outcome, RefusalReport, RefusedBatch, TransactionIdentity, name_of
 
 REASONS: Final[dict[EndCause, str]] = {
     "producer": "",
@@ -56,9 +59,11 @@ REASONS: Final[dict[EndCause, str]] = {
     "instance": "another producer started with the same transactional id",
     "operator": "an operator aborted it",
     "decision": "the prepared transaction was resolved as aborted",
+    "refusal": "a broker refused one of its batches",
 }
 
 AnyResult = Result[TransactionRecord, None]
+EndResponse = ProducerKey | UncheckedBatches | TransactionAborted
 Item = TypeVar("Item", str, TopicIdPartition, QueuePartitionKey)
 
 
@@ -139,7 +144,9 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         if entity.current is not None:
             probe("transactions.init.aborted_open")
             value, records = self._end(entity, value, "abort", "producer" if is_same else "instance", following)
-        value = value._replace(producer=following, timeout_ms=timeout_ms, used_ms=wall_ms, principal=request.principal)
+        value = value._replace(
+            producer=following, timeout_ms=timeout_ms, used_ms=wall_ms, principal=request.principal, refusals=None
+        )
         if following.producer_id != before.producer_id:
             value = value._replace(first_epoch=0)
         if not is_same:
@@ -240,6 +247,25 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
             raise InvalidTransactionState("the producer has not added the partition or group to its open transaction")
         return Result(response=producer.number)
 
+    def note_refusals(self, entity: TransactionalId, report: RefusalReport, _now_ms: int, _wall_ms: int) -> AnyResult:
+        """Record that leaders have refused batches, unless their transaction is over.
+
+        It stays open, because older Kafka clients survive only an abort of their own.
+        """
+        value, producer = entity.value, entity.newest(report.transaction)
+        if (
+            value is None
+            or value.producer != producer
+            or producer.producer_epoch > TRANSACTION_EPOCH_MAX
+            or (report.is_announced and not entity.is_ongoing)
+            or report.unauthorized_principal not in (None, value.principal)
+        ):
+            return Result(response=None)
+        refusals = merge_refusals(value.refusals, report.refusals)
+        if refusals == value.refusals:
+            return Result(response=None)
+        return Result(records=(IdRecord(entity.name, value._replace(refusals=refusals)),), response=None)
+
     # -- ends ------------------------------------------------------------------------------------------------------
 
     def end(
@@ -253,16 +279,20 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         *,
         continues: bool = False,
         keeps_epoch: bool = False,
-    ) -> Result[TransactionRecord, ProducerKey]:
+        stored: Mapping[RefusedBatch, bool] = MappingProxyType({}),
+    ) -> Result[TransactionRecord, EndResponse]:
         """Decide how a transaction ends; the response names the next one. Asked again, it answers the same.
 
         Without participants there is nothing to decide, but its epoch is used up all the same: a record of it that
         comes late begins nothing.
 
+        A commit that would lack a refused batch aborts the transaction, and the response is the error to raise.
+
         Args:
             new_producer_id: for the next one, when the epochs of this producer id are used up.
             continues: the next one may begin in the same partitions without asking.
             keeps_epoch: the producer cannot be told of another epoch, and goes on with this one.
+            stored: whether refused batches have been stored since; see `UncheckedBatches`.
 
         Raises:
             ConcurrentTransactions: see `_end`.
@@ -277,7 +307,14 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         if last is not None and last.producer == producer and last.cause != "instance":
             return self._end_again(entity, last, outcome, new_producer_id)
         value = _current(entity, producer)
-        if keeps_epoch and entity.current is None:
+        if value.refusals is not None and outcome == "commit":
+            batches = value.refusals.batches
+            # ablation refusal-prevents-commit: False
+            if value.refusals.is_final or not all(stored.get(batch, True) for batch in batches):
+                return self._abort_incomplete(entity, value, new_producer_id, wall_ms)
+            if not all(batch in stored for batch in batches):
+                return Result(response=UncheckedBatches(batches))
+        if keeps_epoch and entity.current is None and value.refusals is None:
             return _end_nothing(value, outcome)
         following = _next_in_epoch(producer) if keeps_epoch else _following(producer, new_producer_id)
         value, records = self._end(entity, value, outcome, "producer", following, continues=continues)
@@ -285,6 +322,15 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         if outcome == "commit":
             records = (*records, *entity.decide(outcome, wall_ms))
         return Result(records=(IdRecord(entity.name, value), *records), response=value.producer)
+
+    def _abort_incomplete(
+        self, entity: TransactionalId, value: IdValue, new_producer_id: int | None, wall_ms: int
+    ) -> Result[TransactionRecord, TransactionAborted]:
+        probe("transactions.refusal.commit_failed")
+        last = EndedTransaction(value.producer, "abort", "refusal", _following(value.producer, new_producer_id))
+        value, records = self._end(entity, value, "abort", "refusal", last.following)
+        value = value._replace(used_ms=wall_ms, last=last)
+        return Result(records=(IdRecord(entity.name, value), *records), response=_aborted(last))
 
     def _end_again(
         self, entity: TransactionalId, last: EndedTransaction, outcome: Outcome, new_producer_id: int | None
@@ -323,7 +369,7 @@ class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
         is_same_id = following.producer_id == value.producer.producer_id
         if transaction is None or entity.is_ongoing:  # otherwise nobody knows whether there was one
             value = value._replace(last=EndedTransaction(value.producer, outcome, cause, following))
-        value = value._replace(producer=following, first_epoch=value.first_epoch if is_same_id else 0)
+        value = value._replace(producer=following, first_epoch=value.first_epoch if is_same_id else 0, refusals=None)
         if transaction is None:
             return value, ()
         if entity.is_ending:
@@ -543,4 +589,4 @@ def _fenced() -> ProducerFenced:
 
 
 def _aborted(last: EndedTransaction) -> TransactionAborted:
-    return TransactionAborted(f"the transaction was aborted: {REASONS.get(last.cause, last.cause)}")
+    return TransactionAborted(f"the transaction was aborted: {REASONS.get(last.cause, last.cause)}", cause=last.cause)

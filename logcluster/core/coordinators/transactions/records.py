@@ -11,12 +11,12 @@ from typing import Final, Literal, NamedTuple
 
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey
-from logcluster.model.transactions import Outcome
+from logcluster.model.transactions import Outcome, Refusals
 
 OpenState = Literal["ongoing", "committing", "aborting"]
-EndCause = Literal["producer", "timeout", "instance", "operator", "decision"]
+EndCause = Literal["producer", "timeout", "instance", "operator", "decision", "refusal"]
 """Who ended a transaction: its producer; or the coordinator, because of its age, of a new instance, of an operator, of
-a decision about what had been prepared."""
+a decision about what had been prepared, or of a refused batch."""
 
 OPEN_STATES: Final[tuple[OpenState, ...]] = ("ongoing", "committing", "aborting")
 ENDING: Final[dict[Outcome, OpenState]] = {"commit": "committing", "abort": "aborting"}
@@ -57,6 +57,7 @@ class IdValue(NamedTuple):
         instance_id: chosen by the producer, and new for each of its lifetimes.
         previous_instance_id: the instance that it replaced. A late request from that instance has no effect.
         used_ms: the wall-clock time of the last use.
+        refusals: of the transaction that `producer` identifies.
     """
 
     producer: ProducerKey
@@ -67,6 +68,7 @@ class IdValue(NamedTuple):
     used_ms: int
     last: EndedTransaction | None
     principal: str = ""
+    refusals: Refusals | None = None
 
 
 class OpenValue(NamedTuple):

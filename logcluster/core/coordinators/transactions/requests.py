@@ -9,6 +9,7 @@ from logcluster.core.coordinators.transactions.records import OpenState, Produce
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import TRANSACTION_PARTICIPANTS_MAX
 from logcluster.model.queues import QueuePartitionKey
+from logcluster.model.transactions import RefusedBatch
 
 TransactionState = Literal["empty"] | OpenState
 """empty: no transaction is open."""
@@ -57,6 +58,12 @@ class InitResult(NamedTuple):
 
     producer: ProducerKey | None
     is_ending: bool = False
+
+
+class UncheckedBatches(NamedTuple):
+    """The response to a commit that must be repeated, once it is known whether these batches have been stored."""
+
+    batches: tuple[RefusedBatch, ...]
 
 
 class TransactionListing(NamedTuple):

@@ -54,6 +54,8 @@ class TransactionalId(Entity[TransactionRecord]):
     def key_count(self) -> int:
         """How many records it has in storage; large ones count for more."""
         content_count = len(self.content or b"") // _KEY_SIZE_BYTES
+        if self.value is not None and self.value.refusals is not None:
+            content_count += len(self.value.refusals.batches)
         return (self.value is not None) + (self.open is not None) + (self.prepared is not None) + content_count
 
     @property

@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2 as logcluster_dot_internal_dot_v1_dot_queues__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n0logcluster/internal/v1/transaction_records.proto\x12\x16logcluster.internal.v1\x1a#logcluster/internal/v1/queues.proto\"\x8b\x02\n\x14TransactionalIdValue\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x13\n\x0b\x66irst_epoch\x18\x03 \x01(\x05\x12\x13\n\x0binstance_id\x18\x04 \x01(\t\x12\x1c\n\x14previous_instance_id\x18\x05 \x01(\t\x12\x12\n\ntimeout_ms\x18\x06 \x01(\x05\x12\x0f\n\x07used_ms\x18\x07 \x01(\x03\x12\x36\n\x04last\x18\x08 \x01(\x0b\x32(.logcluster.internal.v1.EndedTransaction\x12\x0e\n\x06number\x18\t \x01(\x03\x12\x11\n\tprincipal\x18\n \x01(\t\"\xbd\x01\n\x10\x45ndedTransaction\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x11\n\tcommitted\x18\x03 \x01(\x08\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\x12\x18\n\x10next_producer_id\x18\x05 \x01(\x03\x12\x1b\n\x13next_producer_epoch\x18\x06 \x01(\x05\x12\x0e\n\x06number\x18\x07 \x01(\x03\x12\x13\n\x0bnext_number\x18\x08 \x01(\x03\"\xa9\x02\n\x14OpenTransactionValue\x12\r\n\x05state\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x05\x12\x43\n\npartitions\x18\x04 \x03(\x0b\x32/.logcluster.internal.v1.TransactionPartitionSet\x12\x0e\n\x06groups\x18\x05 \x03(\t\x12\x10\n\x08\x62\x65gan_ms\x18\x06 \x01(\x03\x12\x11\n\tcontinues\x18\x07 \x01(\x08\x12\x36\n\x06queues\x18\x08 \x03(\x0b\x32&.logcluster.internal.v1.QueuePartition\x12\x0e\n\x06number\x18\t \x01(\x03\x12\x13\n\x0bkeeps_epoch\x18\n \x01(\x08\"?\n\x17TransactionPartitionSet\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x12\n\npartitions\x18\x02 \x03(\x05\"\xe1\x01\n\x18PreparedTransactionValue\x12\x0f\n\x07outcome\x18\x01 \x01(\t\x12\x13\n\x0bprepared_ms\x18\x02 \x01(\x03\x12\x14\n\x0crecord_count\x18\x03 \x01(\x05\x12\x12\n\nsize_bytes\x18\x04 \x01(\x05\x12\x13\n\x0b\x61sked_count\x18\x05 \x01(\x05\x12\x12\n\nchanged_ms\x18\x06 \x01(\x03\x12>\n\x0btopic_sizes\x18\x07 \x03(\x0b\x32).logcluster.internal.v1.PreparedTopicSize\x12\x0c\n\x04user\x18\x08 \x01(\t\"6\n\x11PreparedTopicSize\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\x05\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n0logcluster/internal/v1/transaction_records.proto\x12\x16logcluster.internal.v1\x1a#logcluster/internal/v1/queues.proto\"\xbf\x02\n\x14TransactionalIdValue\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x13\n\x0b\x66irst_epoch\x18\x03 \x01(\x05\x12\x13\n\x0binstance_id\x18\x04 \x01(\t\x12\x1c\n\x14previous_instance_id\x18\x05 \x01(\t\x12\x12\n\ntimeout_ms\x18\x06 \x01(\x05\x12\x0f\n\x07used_ms\x18\x07 \x01(\x03\x12\x36\n\x04last\x18\x08 \x01(\x0b\x32(.logcluster.internal.v1.EndedTransaction\x12\x0e\n\x06number\x18\t \x01(\x03\x12\x11\n\tprincipal\x18\n \x01(\t\x12\x32\n\x08refusals\x18\x0b \x01(\x0b\x32 .logcluster.internal.v1.Refusals\"P\n\x08Refusals\x12\x35\n\x07\x62\x61tches\x18\x01 \x03(\x0b\x32$.logcluster.internal.v1.RefusedBatch\x12\r\n\x05\x66inal\x18\x02 \x01(\x08\"\x8a\x01\n\x0cRefusedBatch\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x15\n\rbase_sequence\x18\x04 \x01(\x05\x12\x14\n\x0crecord_count\x18\x05 \x01(\x05\x12\x19\n\x11\x62\x61se_timestamp_ms\x18\x06 \x01(\x03\"\xbd\x01\n\x10\x45ndedTransaction\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x11\n\tcommitted\x18\x03 \x01(\x08\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\x12\x18\n\x10next_producer_id\x18\x05 \x01(\x03\x12\x1b\n\x13next_producer_epoch\x18\x06 \x01(\x05\x12\x0e\n\x06number\x18\x07 \x01(\x03\x12\x13\n\x0bnext_number\x18\x08 \x01(\x03\"\xa9\x02\n\x14OpenTransactionValue\x12\r\n\x05state\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x05\x12\x43\n\npartitions\x18\x04 \x03(\x0b\x32/.logcluster.internal.v1.TransactionPartitionSet\x12\x0e\n\x06groups\x18\x05 \x03(\t\x12\x10\n\x08\x62\x65gan_ms\x18\x06 \x01(\x03\x12\x11\n\tcontinues\x18\x07 \x01(\x08\x12\x36\n\x06queues\x18\x08 \x03(\x0b\x32&.logcluster.internal.v1.QueuePartition\x12\x0e\n\x06number\x18\t \x01(\x03\x12\x13\n\x0bkeeps_epoch\x18\n \x01(\x08\"?\n\x17TransactionPartitionSet\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x12\n\npartitions\x18\x02 \x03(\x05\"\xe1\x01\n\x18PreparedTransactionValue\x12\x0f\n\x07outcome\x18\x01 \x01(\t\x12\x13\n\x0bprepared_ms\x18\x02 \x01(\x03\x12\x14\n\x0crecord_count\x18\x03 \x01(\x05\x12\x12\n\nsize_bytes\x18\x04 \x01(\x05\x12\x13\n\x0b\x61sked_count\x18\x05 \x01(\x05\x12\x12\n\nchanged_ms\x18\x06 \x01(\x03\x12>\n\x0btopic_sizes\x18\x07 \x03(\x0b\x32).logcluster.internal.v1.PreparedTopicSize\x12\x0c\n\x04user\x18\x08 \x01(\t\"6\n\x11PreparedTopicSize\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\x05\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -23,15 +23,19 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.tran
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_TRANSACTIONALIDVALUE']._serialized_start=114
-  _globals['_TRANSACTIONALIDVALUE']._serialized_end=381
-  _globals['_ENDEDTRANSACTION']._serialized_start=384
-  _globals['_ENDEDTRANSACTION']._serialized_end=573
-  _globals['_OPENTRANSACTIONVALUE']._serialized_start=576
-  _globals['_OPENTRANSACTIONVALUE']._serialized_end=873
-  _globals['_TRANSACTIONPARTITIONSET']._serialized_start=875
-  _globals['_TRANSACTIONPARTITIONSET']._serialized_end=938
-  _globals['_PREPAREDTRANSACTIONVALUE']._serialized_start=941
-  _globals['_PREPAREDTRANSACTIONVALUE']._serialized_end=1166
-  _globals['_PREPAREDTOPICSIZE']._serialized_start=1168
-  _globals['_PREPAREDTOPICSIZE']._serialized_end=1222
+  _globals['_TRANSACTIONALIDVALUE']._serialized_end=433
+  _globals['_REFUSALS']._serialized_start=435
+  _globals['_REFUSALS']._serialized_end=515
+  _globals['_REFUSEDBATCH']._serialized_start=518
+  _globals['_REFUSEDBATCH']._serialized_end=656
+  _globals['_ENDEDTRANSACTION']._serialized_start=659
+  _globals['_ENDEDTRANSACTION']._serialized_end=848
+  _globals['_OPENTRANSACTIONVALUE']._serialized_start=851
+  _globals['_OPENTRANSACTIONVALUE']._serialized_end=1148
+  _globals['_TRANSACTIONPARTITIONSET']._serialized_start=1150
+  _globals['_TRANSACTIONPARTITIONSET']._serialized_end=1213
+  _globals['_PREPAREDTRANSACTIONVALUE']._serialized_start=1216
+  _globals['_PREPAREDTRANSACTIONVALUE']._serialized_end=1441
+  _globals['_PREPAREDTOPICSIZE']._serialized_start=1443
+  _globals['_PREPAREDTOPICSIZE']._serialized_end=1497
 # @@protoc_insertion_point(module_scope)

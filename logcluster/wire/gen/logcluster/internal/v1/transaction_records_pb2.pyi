@@ -39,6 +39,7 @@ class TransactionalIdValue(_message.Message):
     LAST_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
     PRINCIPAL_FIELD_NUMBER: _builtins.int
+    REFUSALS_FIELD_NUMBER: _builtins.int
     producer_id: _builtins.int
     """The producer ID and epoch of the open or next transaction."""
     producer_epoch: _builtins.int
@@ -57,6 +58,10 @@ class TransactionalIdValue(_message.Message):
     def last(self) -> Global___EndedTransaction:
         """Absent if no transaction has ended yet."""
 
+    @_builtins.property
+    def refusals(self) -> Global___Refusals:
+        """Of the open or next transaction. Written from feature level 5 on."""
+
     def __init__(
         self,
         *,
@@ -70,14 +75,79 @@ class TransactionalIdValue(_message.Message):
         last: Global___EndedTransaction | None = ...,
         number: _builtins.int = ...,
         principal: _builtins.str = ...,
+        refusals: Global___Refusals | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["last", b"last"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["last", b"last", "refusals", b"refusals"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_epoch", b"first_epoch", "instance_id", b"instance_id", "last", b"last", "number", b"number", "previous_instance_id", b"previous_instance_id", "principal", b"principal", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "timeout_ms", b"timeout_ms", "used_ms", b"used_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_epoch", b"first_epoch", "instance_id", b"instance_id", "last", b"last", "number", b"number", "previous_instance_id", b"previous_instance_id", "principal", b"principal", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "refusals", b"refusals", "timeout_ms", b"timeout_ms", "used_ms", b"used_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TransactionalIdValue: _TypeAlias = TransactionalIdValue  # noqa: Y015
+
+@_typing.final
+class Refusals(_message.Message):
+    """What partition leaders have refused of one transaction."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BATCHES_FIELD_NUMBER: _builtins.int
+    FINAL_FIELD_NUMBER: _builtins.int
+    final: _builtins.bool
+    """True if it can only be aborted."""
+    @_builtins.property
+    def batches(self) -> _containers.RepeatedCompositeFieldContainer[Global___RefusedBatch]:
+        """The transaction can commit only if these have been stored since."""
+
+    def __init__(
+        self,
+        *,
+        batches: _abc.Iterable[Global___RefusedBatch] | None = ...,
+        final: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "final", b"final"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Refusals: _TypeAlias = Refusals  # noqa: Y015
+
+@_typing.final
+class RefusedBatch(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    BASE_SEQUENCE_FIELD_NUMBER: _builtins.int
+    RECORD_COUNT_FIELD_NUMBER: _builtins.int
+    BASE_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    """Empty if `topic_id` is set."""
+    topic_id: _builtins.bytes
+    partition: _builtins.int
+    base_sequence: _builtins.int
+    record_count: _builtins.int
+    base_timestamp_ms: _builtins.int
+    """The timestamp of the first record."""
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        base_sequence: _builtins.int = ...,
+        record_count: _builtins.int = ...,
+        base_timestamp_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_sequence", b"base_sequence", "base_timestamp_ms", b"base_timestamp_ms", "partition", b"partition", "record_count", b"record_count", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RefusedBatch: _TypeAlias = RefusedBatch  # noqa: Y015
 
 @_typing.final
 class EndedTransaction(_message.Message):
@@ -95,7 +165,7 @@ class EndedTransaction(_message.Message):
     producer_epoch: _builtins.int
     committed: _builtins.bool
     cause: _builtins.str
-    """"producer", "timeout", "instance", "operator"."""
+    """"producer", "timeout", "instance", "operator", "decision", "refusal"."""
     next_producer_id: _builtins.int
     """The producer ID and epoch of the following transaction."""
     next_producer_epoch: _builtins.int

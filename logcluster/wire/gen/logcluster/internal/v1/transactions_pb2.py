@@ -13,39 +13,48 @@ _sym_db = _symbol_database.Default()
 
 
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2 as logcluster_dot_internal_dot_v1_dot_queues__pb2
+from logcluster.wire.gen.logcluster.internal.v1 import transaction_records_pb2 as logcluster_dot_internal_dot_v1_dot_transaction__records__pb2
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as logcluster_dot_v1_dot_errors__pb2
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as logcluster_dot_v1_dot_transactions__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)logcluster/internal/v1/transactions.proto\x12\x16logcluster.internal.v1\x1a#logcluster/internal/v1/queues.proto\x1a\x1alogcluster/v1/errors.proto\x1a logcluster/v1/transactions.proto\"\xe6\x01\n\x17\x41\x64\x64ToTransactionRequest\x12\x37\n\x0btransaction\x18\x01 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x37\n\npartitions\x18\x02 \x03(\x0b\x32#.logcluster.v1.TransactionPartition\x12\x0e\n\x06groups\x18\x03 \x03(\t\x12\x36\n\x06queues\x18\x04 \x03(\x0b\x32&.logcluster.internal.v1.QueuePartition\x12\x11\n\tannounced\x18\x05 \x01(\x08\"*\n\x18\x41\x64\x64ToTransactionResponse\x12\x0e\n\x06number\x18\x01 \x01(\x03\"Q\n\x13WriteMarkersRequest\x12:\n\x07markers\x18\x01 \x03(\x0b\x32).logcluster.internal.v1.TransactionMarker\"\xfb\x01\n\x11TransactionMarker\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x19\n\x11\x63oordinator_epoch\x18\x03 \x01(\x05\x12\x32\n\x07outcome\x18\x04 \x01(\x0e\x32!.logcluster.v1.TransactionOutcome\x12\x37\n\npartitions\x18\x05 \x03(\x0b\x32#.logcluster.v1.TransactionPartition\x12\x11\n\tcontinues\x18\x06 \x01(\x08\x12\x13\n\x06number\x18\x07 \x01(\x03H\x00\x88\x01\x01\x42\t\n\x07_number\"X\n\x14WriteMarkersResponse\x12@\n\x07markers\x18\x01 \x03(\x0b\x32/.logcluster.internal.v1.TransactionMarkerResult\"E\n\x17TransactionMarkerResult\x12*\n\x06\x65rrors\x18\x01 \x03(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"\x9f\x01\n\x11\x45ndOffsetsRequest\x12\x37\n\x0btransaction\x18\x01 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x32\n\x07outcome\x18\x02 \x01(\x0e\x32!.logcluster.v1.TransactionOutcome\x12\r\n\x05group\x18\x03 \x01(\t\x12\x0e\n\x06number\x18\x04 \x01(\x03\"\x14\n\x12\x45ndOffsetsResponse\"\xbb\x01\n\x15\x45ndSettlementsRequest\x12\x37\n\x0btransaction\x18\x01 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x32\n\x07outcome\x18\x02 \x01(\x0e\x32!.logcluster.v1.TransactionOutcome\x12\x35\n\x05queue\x18\x03 \x01(\x0b\x32&.logcluster.internal.v1.QueuePartition\"\x18\n\x16\x45ndSettlementsResponse2\x96\x01\n\x1dTransactionCoordinatorService\x12u\n\x10\x41\x64\x64ToTransaction\x12/.logcluster.internal.v1.AddToTransactionRequest\x1a\x30.logcluster.internal.v1.AddToTransactionResponse2\xe0\x02\n\x1dTransactionParticipantService\x12i\n\x0cWriteMarkers\x12+.logcluster.internal.v1.WriteMarkersRequest\x1a,.logcluster.internal.v1.WriteMarkersResponse\x12\x63\n\nEndOffsets\x12).logcluster.internal.v1.EndOffsetsRequest\x1a*.logcluster.internal.v1.EndOffsetsResponse\x12o\n\x0e\x45ndSettlements\x12-.logcluster.internal.v1.EndSettlementsRequest\x1a..logcluster.internal.v1.EndSettlementsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)logcluster/internal/v1/transactions.proto\x12\x16logcluster.internal.v1\x1a#logcluster/internal/v1/queues.proto\x1a\x30logcluster/internal/v1/transaction_records.proto\x1a\x1alogcluster/v1/errors.proto\x1a logcluster/v1/transactions.proto\"\xe6\x01\n\x17\x41\x64\x64ToTransactionRequest\x12\x37\n\x0btransaction\x18\x01 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x37\n\npartitions\x18\x02 \x03(\x0b\x32#.logcluster.v1.TransactionPartition\x12\x0e\n\x06groups\x18\x03 \x03(\t\x12\x36\n\x06queues\x18\x04 \x03(\x0b\x32&.logcluster.internal.v1.QueuePartition\x12\x11\n\tannounced\x18\x05 \x01(\x08\"*\n\x18\x41\x64\x64ToTransactionResponse\x12\x0e\n\x06number\x18\x01 \x01(\x03\"\xd7\x01\n\x15ReportRefusalsRequest\x12\x37\n\x0btransaction\x18\x01 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x32\n\x08refusals\x18\x02 \x01(\x0b\x32 .logcluster.internal.v1.Refusals\x12\x11\n\tannounced\x18\x03 \x01(\x08\x12#\n\x16unauthorized_principal\x18\x04 \x01(\tH\x00\x88\x01\x01\x42\x19\n\x17_unauthorized_principal\"\x18\n\x16ReportRefusalsResponse\"\xbc\x01\n\x12\x46indBatchesRequest\x12\x37\n\x0btransaction\x18\x01 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x36\n\tpartition\x18\x02 \x01(\x0b\x32#.logcluster.v1.TransactionPartition\x12\x35\n\x07\x62\x61tches\x18\x03 \x03(\x0b\x32$.logcluster.internal.v1.RefusedBatch\"&\n\x13\x46indBatchesResponse\x12\x0f\n\x07has_all\x18\x01 \x01(\x08\"Q\n\x13WriteMarkersRequest\x12:\n\x07markers\x18\x01 \x03(\x0b\x32).logcluster.internal.v1.TransactionMarker\"\xfb\x01\n\x11TransactionMarker\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x19\n\x11\x63oordinator_epoch\x18\x03 \x01(\x05\x12\x32\n\x07outcome\x18\x04 \x01(\x0e\x32!.logcluster.v1.TransactionOutcome\x12\x37\n\npartitions\x18\x05 \x03(\x0b\x32#.logcluster.v1.TransactionPartition\x12\x11\n\tcontinues\x18\x06 \x01(\x08\x12\x13\n\x06number\x18\x07 \x01(\x03H\x00\x88\x01\x01\x42\t\n\x07_number\"X\n\x14WriteMarkersResponse\x12@\n\x07markers\x18\x01 \x03(\x0b\x32/.logcluster.internal.v1.TransactionMarkerResult\"E\n\x17TransactionMarkerResult\x12*\n\x06\x65rrors\x18\x01 \x03(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"\x9f\x01\n\x11\x45ndOffsetsRequest\x12\x37\n\x0btransaction\x18\x01 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x32\n\x07outcome\x18\x02 \x01(\x0e\x32!.logcluster.v1.TransactionOutcome\x12\r\n\x05group\x18\x03 \x01(\t\x12\x0e\n\x06number\x18\x04 \x01(\x03\"\x14\n\x12\x45ndOffsetsResponse\"\xbb\x01\n\x15\x45ndSettlementsRequest\x12\x37\n\x0btransaction\x18\x01 \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x32\n\x07outcome\x18\x02 \x01(\x0e\x32!.logcluster.v1.TransactionOutcome\x12\x35\n\x05queue\x18\x03 \x01(\x0b\x32&.logcluster.internal.v1.QueuePartition\"\x18\n\x16\x45ndSettlementsResponse2\x87\x02\n\x1dTransactionCoordinatorService\x12u\n\x10\x41\x64\x64ToTransaction\x12/.logcluster.internal.v1.AddToTransactionRequest\x1a\x30.logcluster.internal.v1.AddToTransactionResponse\x12o\n\x0eReportRefusals\x12-.logcluster.internal.v1.ReportRefusalsRequest\x1a..logcluster.internal.v1.ReportRefusalsResponse2\xc8\x03\n\x1dTransactionParticipantService\x12i\n\x0cWriteMarkers\x12+.logcluster.internal.v1.WriteMarkersRequest\x1a,.logcluster.internal.v1.WriteMarkersResponse\x12\x63\n\nEndOffsets\x12).logcluster.internal.v1.EndOffsetsRequest\x1a*.logcluster.internal.v1.EndOffsetsResponse\x12o\n\x0e\x45ndSettlements\x12-.logcluster.internal.v1.EndSettlementsRequest\x1a..logcluster.internal.v1.EndSettlementsResponse\x12\x66\n\x0b\x46indBatches\x12*.logcluster.internal.v1.FindBatchesRequest\x1a+.logcluster.internal.v1.FindBatchesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.transactions_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ADDTOTRANSACTIONREQUEST']._serialized_start=169
-  _globals['_ADDTOTRANSACTIONREQUEST']._serialized_end=399
-  _globals['_ADDTOTRANSACTIONRESPONSE']._serialized_start=401
-  _globals['_ADDTOTRANSACTIONRESPONSE']._serialized_end=443
-  _globals['_WRITEMARKERSREQUEST']._serialized_start=445
-  _globals['_WRITEMARKERSREQUEST']._serialized_end=526
-  _globals['_TRANSACTIONMARKER']._serialized_start=529
-  _globals['_TRANSACTIONMARKER']._serialized_end=780
-  _globals['_WRITEMARKERSRESPONSE']._serialized_start=782
-  _globals['_WRITEMARKERSRESPONSE']._serialized_end=870
-  _globals['_TRANSACTIONMARKERRESULT']._serialized_start=872
-  _globals['_TRANSACTIONMARKERRESULT']._serialized_end=941
-  _globals['_ENDOFFSETSREQUEST']._serialized_start=944
-  _globals['_ENDOFFSETSREQUEST']._serialized_end=1103
-  _globals['_ENDOFFSETSRESPONSE']._serialized_start=1105
-  _globals['_ENDOFFSETSRESPONSE']._serialized_end=1125
-  _globals['_ENDSETTLEMENTSREQUEST']._serialized_start=1128
-  _globals['_ENDSETTLEMENTSREQUEST']._serialized_end=1315
-  _globals['_ENDSETTLEMENTSRESPONSE']._serialized_start=1317
-  _globals['_ENDSETTLEMENTSRESPONSE']._serialized_end=1341
-  _globals['_TRANSACTIONCOORDINATORSERVICE']._serialized_start=1344
-  _globals['_TRANSACTIONCOORDINATORSERVICE']._serialized_end=1494
-  _globals['_TRANSACTIONPARTICIPANTSERVICE']._serialized_start=1497
-  _globals['_TRANSACTIONPARTICIPANTSERVICE']._serialized_end=1849
+  _globals['_ADDTOTRANSACTIONREQUEST']._serialized_start=219
+  _globals['_ADDTOTRANSACTIONREQUEST']._serialized_end=449
+  _globals['_ADDTOTRANSACTIONRESPONSE']._serialized_start=451
+  _globals['_ADDTOTRANSACTIONRESPONSE']._serialized_end=493
+  _globals['_REPORTREFUSALSREQUEST']._serialized_start=496
+  _globals['_REPORTREFUSALSREQUEST']._serialized_end=711
+  _globals['_REPORTREFUSALSRESPONSE']._serialized_start=713
+  _globals['_REPORTREFUSALSRESPONSE']._serialized_end=737
+  _globals['_FINDBATCHESREQUEST']._serialized_start=740
+  _globals['_FINDBATCHESREQUEST']._serialized_end=928
+  _globals['_FINDBATCHESRESPONSE']._serialized_start=930
+  _globals['_FINDBATCHESRESPONSE']._serialized_end=968
+  _globals['_WRITEMARKERSREQUEST']._serialized_start=970
+  _globals['_WRITEMARKERSREQUEST']._serialized_end=1051
+  _globals['_TRANSACTIONMARKER']._serialized_start=1054
+  _globals['_TRANSACTIONMARKER']._serialized_end=1305
+  _globals['_WRITEMARKERSRESPONSE']._serialized_start=1307
+  _globals['_WRITEMARKERSRESPONSE']._serialized_end=1395
+  _globals['_TRANSACTIONMARKERRESULT']._serialized_start=1397
+  _globals['_TRANSACTIONMARKERRESULT']._serialized_end=1466
+  _globals['_ENDOFFSETSREQUEST']._serialized_start=1469
+  _globals['_ENDOFFSETSREQUEST']._serialized_end=1628
+  _globals['_ENDOFFSETSRESPONSE']._serialized_start=1630
+  _globals['_ENDOFFSETSRESPONSE']._serialized_end=1650
+  _globals['_ENDSETTLEMENTSREQUEST']._serialized_start=1653
+  _globals['_ENDSETTLEMENTSREQUEST']._serialized_end=1840
+  _globals['_ENDSETTLEMENTSRESPONSE']._serialized_start=1842
+  _globals['_ENDSETTLEMENTSRESPONSE']._serialized_end=1866
+  _globals['_TRANSACTIONCOORDINATORSERVICE']._serialized_start=1869
+  _globals['_TRANSACTIONCOORDINATORSERVICE']._serialized_end=2132
+  _globals['_TRANSACTIONPARTICIPANTSERVICE']._serialized_start=2135
+  _globals['_TRANSACTIONPARTICIPANTSERVICE']._serialized_end=2591
 # @@protoc_insertion_point(module_scope)

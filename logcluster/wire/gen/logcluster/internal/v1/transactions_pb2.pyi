@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2 as _queues_pb2
+from logcluster.wire.gen.logcluster.internal.v1 import transaction_records_pb2 as _transaction_records_pb2
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as _errors_pb2
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as _transactions_pb2
 import builtins as _builtins
@@ -78,6 +79,106 @@ class AddToTransactionResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AddToTransactionResponse: _TypeAlias = AddToTransactionResponse  # noqa: Y015
+
+@_typing.final
+class ReportRefusalsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TRANSACTION_FIELD_NUMBER: _builtins.int
+    REFUSALS_FIELD_NUMBER: _builtins.int
+    ANNOUNCED_FIELD_NUMBER: _builtins.int
+    UNAUTHORIZED_PRINCIPAL_FIELD_NUMBER: _builtins.int
+    announced: _builtins.bool
+    """True if the producer starts its transactions at the coordinator. Without an open one, the report
+    has no effect.
+    """
+    unauthorized_principal: _builtins.str
+    """The sender of the batches, if it may not use the transactional ID. The report then counts only
+    if the same user started the producer.
+    """
+    @_builtins.property
+    def transaction(self) -> _transactions_pb2.TransactionIdentity: ...
+    @_builtins.property
+    def refusals(self) -> _transaction_records_pb2.Refusals: ...
+    def __init__(
+        self,
+        *,
+        transaction: _transactions_pb2.TransactionIdentity | None = ...,
+        refusals: _transaction_records_pb2.Refusals | None = ...,
+        announced: _builtins.bool = ...,
+        unauthorized_principal: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_unauthorized_principal", b"_unauthorized_principal", "refusals", b"refusals", "transaction", b"transaction", "unauthorized_principal", b"unauthorized_principal"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unauthorized_principal", b"_unauthorized_principal", "announced", b"announced", "refusals", b"refusals", "transaction", b"transaction", "unauthorized_principal", b"unauthorized_principal"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__unauthorized_principal: _TypeAlias = _typing.Literal["unauthorized_principal"]  # noqa: Y015
+    _WhichOneofArgType__unauthorized_principal: _TypeAlias = _typing.Literal["_unauthorized_principal", b"_unauthorized_principal"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__unauthorized_principal) -> _WhichOneofReturnType__unauthorized_principal | None: ...
+
+Global___ReportRefusalsRequest: _TypeAlias = ReportRefusalsRequest  # noqa: Y015
+
+@_typing.final
+class ReportRefusalsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReportRefusalsResponse: _TypeAlias = ReportRefusalsResponse  # noqa: Y015
+
+@_typing.final
+class FindBatchesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TRANSACTION_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    BATCHES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def transaction(self) -> _transactions_pb2.TransactionIdentity: ...
+    @_builtins.property
+    def partition(self) -> _transactions_pb2.TransactionPartition: ...
+    @_builtins.property
+    def batches(self) -> _containers.RepeatedCompositeFieldContainer[_transaction_records_pb2.RefusedBatch]: ...
+    def __init__(
+        self,
+        *,
+        transaction: _transactions_pb2.TransactionIdentity | None = ...,
+        partition: _transactions_pb2.TransactionPartition | None = ...,
+        batches: _abc.Iterable[_transaction_records_pb2.RefusedBatch] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition", "transaction", b"transaction"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "partition", b"partition", "transaction", b"transaction"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindBatchesRequest: _TypeAlias = FindBatchesRequest  # noqa: Y015
+
+@_typing.final
+class FindBatchesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HAS_ALL_FIELD_NUMBER: _builtins.int
+    has_all: _builtins.bool
+    def __init__(
+        self,
+        *,
+        has_all: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_all", b"has_all"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindBatchesResponse: _TypeAlias = FindBatchesResponse  # noqa: Y015
 
 @_typing.final
 class WriteMarkersRequest(_message.Message):

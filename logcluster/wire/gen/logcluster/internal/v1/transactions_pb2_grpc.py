@@ -24,6 +24,11 @@ class TransactionCoordinatorServiceStub:
                 request_serializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.AddToTransactionRequest.SerializeToString,
                 response_deserializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.AddToTransactionResponse.FromString,
                 _registered_method=True)
+        self.ReportRefusals = channel.unary_unary(
+                '/logcluster.internal.v1.TransactionCoordinatorService/ReportRefusals',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.ReportRefusalsRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.ReportRefusalsResponse.FromString,
+                _registered_method=True)
 
 
 class TransactionCoordinatorServiceServicer:
@@ -40,6 +45,14 @@ class TransactionCoordinatorServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReportRefusals(self, request, context):
+        """Records that a leader has refused batches of a transaction. Safe to retry. Requires feature
+        level 5.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_TransactionCoordinatorServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -47,6 +60,11 @@ def add_TransactionCoordinatorServiceServicer_to_server(servicer, server):
                     servicer.AddToTransaction,
                     request_deserializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.AddToTransactionRequest.FromString,
                     response_serializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.AddToTransactionResponse.SerializeToString,
+            ),
+            'ReportRefusals': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportRefusals,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.ReportRefusalsRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.ReportRefusalsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -89,6 +107,33 @@ class TransactionCoordinatorService:
             metadata,
             _registered_method=True)
 
+    @staticmethod
+    def ReportRefusals(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.TransactionCoordinatorService/ReportRefusals',
+            logcluster_dot_internal_dot_v1_dot_transactions__pb2.ReportRefusalsRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_transactions__pb2.ReportRefusalsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
 
 class TransactionParticipantServiceStub:
     """Served by every broker, for the partitions that it leads and the groups that it coordinates.
@@ -114,6 +159,11 @@ class TransactionParticipantServiceStub:
                 '/logcluster.internal.v1.TransactionParticipantService/EndSettlements',
                 request_serializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.EndSettlementsRequest.SerializeToString,
                 response_deserializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.EndSettlementsResponse.FromString,
+                _registered_method=True)
+        self.FindBatches = channel.unary_unary(
+                '/logcluster.internal.v1.TransactionParticipantService/FindBatches',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.FindBatchesRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.FindBatchesResponse.FromString,
                 _registered_method=True)
 
 
@@ -144,6 +194,13 @@ class TransactionParticipantServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindBatches(self, request, context):
+        """Says whether refused batches of an open transaction have been stored since. Safe to retry.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_TransactionParticipantServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -161,6 +218,11 @@ def add_TransactionParticipantServiceServicer_to_server(servicer, server):
                     servicer.EndSettlements,
                     request_deserializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.EndSettlementsRequest.FromString,
                     response_serializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.EndSettlementsResponse.SerializeToString,
+            ),
+            'FindBatches': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindBatches,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.FindBatchesRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_transactions__pb2.FindBatchesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -245,6 +307,33 @@ class TransactionParticipantService:
             '/logcluster.internal.v1.TransactionParticipantService/EndSettlements',
             logcluster_dot_internal_dot_v1_dot_transactions__pb2.EndSettlementsRequest.SerializeToString,
             logcluster_dot_internal_dot_v1_dot_transactions__pb2.EndSettlementsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindBatches(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.TransactionParticipantService/FindBatches',
+            logcluster_dot_internal_dot_v1_dot_transactions__pb2.FindBatchesRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_transactions__pb2.FindBatchesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -38,6 +38,10 @@ class TransactionCoordinatorServiceStub:
     """Adds partitions, groups and queues to a transaction, before it writes to them. The first call
     starts the transaction. Safe to retry.
     """
+    ReportRefusals: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.ReportRefusalsRequest, _transactions_pb2.ReportRefusalsResponse]
+    """Records that a leader has refused batches of a transaction. Safe to retry. Requires feature
+    level 5.
+    """
 
 @_typing.type_check_only
 class TransactionCoordinatorServiceAsyncStub(TransactionCoordinatorServiceStub):
@@ -50,6 +54,10 @@ class TransactionCoordinatorServiceAsyncStub(TransactionCoordinatorServiceStub):
     AddToTransaction: _aio.UnaryUnaryMultiCallable[_transactions_pb2.AddToTransactionRequest, _transactions_pb2.AddToTransactionResponse]  # type: ignore[assignment]
     """Adds partitions, groups and queues to a transaction, before it writes to them. The first call
     starts the transaction. Safe to retry.
+    """
+    ReportRefusals: _aio.UnaryUnaryMultiCallable[_transactions_pb2.ReportRefusalsRequest, _transactions_pb2.ReportRefusalsResponse]  # type: ignore[assignment]
+    """Records that a leader has refused batches of a transaction. Safe to retry. Requires feature
+    level 5.
     """
 
 class TransactionCoordinatorServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -66,6 +74,16 @@ class TransactionCoordinatorServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_transactions_pb2.AddToTransactionResponse, _abc.Awaitable[_transactions_pb2.AddToTransactionResponse]]:
         """Adds partitions, groups and queues to a transaction, before it writes to them. The first call
         starts the transaction. Safe to retry.
+        """
+
+    @_abc_1.abstractmethod
+    def ReportRefusals(
+        self,
+        request: _transactions_pb2.ReportRefusalsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_transactions_pb2.ReportRefusalsResponse, _abc.Awaitable[_transactions_pb2.ReportRefusalsResponse]]:
+        """Records that a leader has refused batches of a transaction. Safe to retry. Requires feature
+        level 5.
         """
 
 def add_TransactionCoordinatorServiceServicer_to_server(servicer: TransactionCoordinatorServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
@@ -87,6 +105,8 @@ class TransactionParticipantServiceStub:
     """Finishes the queue records that a transaction accepted, or makes them available again. Returns
     when the result is durable. Safe to retry.
     """
+    FindBatches: _grpc.UnaryUnaryMultiCallable[_transactions_pb2.FindBatchesRequest, _transactions_pb2.FindBatchesResponse]
+    """Says whether refused batches of an open transaction have been stored since. Safe to retry."""
 
 @_typing.type_check_only
 class TransactionParticipantServiceAsyncStub(TransactionParticipantServiceStub):
@@ -103,6 +123,8 @@ class TransactionParticipantServiceAsyncStub(TransactionParticipantServiceStub):
     """Finishes the queue records that a transaction accepted, or makes them available again. Returns
     when the result is durable. Safe to retry.
     """
+    FindBatches: _aio.UnaryUnaryMultiCallable[_transactions_pb2.FindBatchesRequest, _transactions_pb2.FindBatchesResponse]  # type: ignore[assignment]
+    """Says whether refused batches of an open transaction have been stored since. Safe to retry."""
 
 class TransactionParticipantServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served by every broker, for the partitions that it leads and the groups that it coordinates."""
@@ -134,5 +156,13 @@ class TransactionParticipantServiceServicer(metaclass=_abc_1.ABCMeta):
         """Finishes the queue records that a transaction accepted, or makes them available again. Returns
         when the result is durable. Safe to retry.
         """
+
+    @_abc_1.abstractmethod
+    def FindBatches(
+        self,
+        request: _transactions_pb2.FindBatchesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_transactions_pb2.FindBatchesResponse, _abc.Awaitable[_transactions_pb2.FindBatchesResponse]]:
+        """Says whether refused batches of an open transaction have been stored since. Safe to retry."""
 
 def add_TransactionParticipantServiceServicer_to_server(servicer: TransactionParticipantServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
