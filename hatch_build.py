@@ -35,6 +35,7 @@ MODULES: Final = (
     "logcluster/broker/requests/produce.py",
     "logcluster/broker/requests/produce_call.py",
     "logcluster/broker/requests/append_batcher.py",
+    "logcluster/core/replication/append_times.py",
     "logcluster/core/replication/follower.py",
     "logcluster/core/replication/in_sync.py",
     "logcluster/core/replication/leader.py",

@@ -1,7 +1,7 @@
-"""Decides which record timestamps are plausible, and which ones a topic accepts.
+"""Decides which record timestamps a topic accepts.
 
 A timestamp is in milliseconds since the Unix epoch, and comes from a clock other than the broker's. Producers sometimes
-send seconds, microseconds or nanoseconds, or have wrong clocks. Code that depends on a timestamp checks it here first.
+send seconds, microseconds or nanoseconds, or have wrong clocks. No age is therefore counted from a timestamp.
 """
 
 from __future__ import annotations
@@ -26,14 +26,6 @@ RecordTimes = tuple[int, int]
 def times_in_header(header: BatchHeader) -> RecordTimes:
     """What a batch says of its records, when nobody has looked at them."""
     return header.base_timestamp_ms, header.max_timestamp_ms
-
-
-def is_plausible(timestamp_ms: int, now_ms: int) -> bool:
-    """Whether a record that is in the log at `now_ms` can be from `timestamp_ms`.
-
-    Not if it has no time (-1), if the time is still to come, as microseconds and nanoseconds are, or if it is seconds.
-    """
-    return now_ms // _SECONDS_BELOW <= timestamp_ms <= now_ms
 
 
 def check_times(times: RecordTimes, now_ms: int, before_max_ms: int, after_max_ms: int) -> None:
@@ -77,7 +69,7 @@ def _wrong_unit(timestamp_ms: int, now_ms: int) -> str:
 def correct_newest(batch: bytes | memoryview, header: BatchHeader, times: RecordTimes) -> NewBatch:
     """The batch with the largest timestamp that its records really have, and a new checksum, if its header is wrong.
 
-    Retention and look-ups by time go by the header alone. It is corrected, not refused, as Kafka does: widespread
+    Look-ups by time go by the header alone. It is corrected, not refused, as Kafka does: widespread
     clients leave the field empty. Call it only with a batch whose checksum was right.
     """
     newest_ms = times[1]

@@ -1,7 +1,7 @@
 """Checks retention at the end of a run: with no more writes, topics with a short `retention.ms` must become empty.
 
 The check inspects the logs themselves and does not reuse the rules by which segments age. A record with a wrong client
-timestamp must not prevent deletion. A file that was written while its node's clock was ahead may.
+timestamp must not prevent deletion.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ async def wait_for_retention(world: World) -> list[Finding]:
     if check_interval_ms > RETENTION_MS_MAX:
         return []
     retention_ms = max((partition.log.config.retention_ms or 0 for _, partition in _kept(world)), default=0)
-    # Twice: a timestamp that is ahead by less than the limit delays its segment by as much.
-    deadline_ms = world.now_ms + 2 * retention_ms + check_interval_ms + _SLACK_MS
+    # Twice: a time from a clock that was ahead by less than the limit delays its segment by as much.
+    deadline_ms = world.now_ms + 2 * (retention_ms + check_interval_ms) + _SLACK_MS
     while (kept := _kept(world)) and world.now_ms < deadline_ms:
         await world.sleep_ms(_LOOK_INTERVAL_MS)
     return [
@@ -49,17 +49,13 @@ def _kept(world: World) -> list[tuple[SimulatedNode, Partition]]:
         for machine in world.nodes.values()
         if machine.node is not None
         for partition in hosted_partitions(machine.node).values()
-        if _is_kept(machine, partition)
+        if _is_kept(partition)
     ]
 
 
-def _is_kept(machine: SimulatedNode, partition: Partition) -> bool:
+def _is_kept(partition: Partition) -> bool:
     log = partition.log
     retention_ms = log.config.retention_ms
     if log.failure is not None or retention_ms is None or retention_ms > RETENTION_MS_MAX or not log.size_bytes:
         return False
-    if partition.high_watermark < log.log_end_offset:
-        return False
-    now_ms = machine.clock.now_ms()
-    names = [name for name in machine.disk.list(log.directory) if name.endswith(".log")]
-    return all(machine.disk.modified_ms(f"{log.directory}/{name}") <= now_ms for name in names)
+    return partition.high_watermark >= log.log_end_offset

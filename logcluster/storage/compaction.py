@@ -28,6 +28,7 @@ from typing import Final
 from logcluster.core.compaction.key_map import KeyMap
 from logcluster.core.compaction.plan import CompactionPlan, CompactionPolicy, SegmentFacts, group_segments, plan_pass
 from logcluster.core.compaction.selection import Selection, note_keys
+from logcluster.core.replication.append_times import AppendTimes
 from logcluster.model.errors import CorruptLog, CorruptMessage, InvalidRecord
 from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
@@ -122,7 +123,7 @@ class CompactionRequest:
 class LogCompaction:
     """The compaction of one log. It starts passes, one at a time, and keeps the results of earlier ones."""
 
-    __slots__ = ("_files", "_health", "_history", "_memory", "_snapshots", "_tail")
+    __slots__ = ("_files", "_health", "_history", "_memory", "_snapshots", "_tail", "_times")
 
     def __init__(
         self,
@@ -134,8 +135,10 @@ class LogCompaction:
         *,
         tail: LogTail,
         snapshots: ProducerSnapshots,
+        times: AppendTimes,
     ) -> None:
         self._snapshots = snapshots
+        self._times = times
         self._tail = tail
         self._files = files
         self._history = history
@@ -173,7 +176,7 @@ class LogCompaction:
         """
         self._health.check_usable()
         segments = self._files.settled_segments()
-        facts = self._health.on_disk(lambda: facts_of(segments, now_ms()))
+        facts = facts_of(segments, self._times, now_ms())
         state = self._health.on_disk(lambda: self._memory.state)
         plan = plan_pass(facts, state, policy, below_offset=below_offset, now_ms=now_ms())
         if plan is None:

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
+from logcluster.core.replication.append_times import AppendTimes
 from logcluster.model.epochs import EpochEnd, LeaderEpochHistory
 from logcluster.model.errors import CorruptLog, DiskFull, LogClusterError, ShuttingDown
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
@@ -80,6 +81,8 @@ class PartitionLog:
         self.log_end_offset = recovered.log_end_offset
         self.flushed_offset = recovered.log_end_offset
         self.high_watermark = recovered.log_start_offset
+        self.append_times = AppendTimes()
+        """When the records were stored. The log's manager keeps them across restarts."""
         self.on_roll: Callable[[int], None] | None = None
         self._log_directory = log_directory
         self._before_truncation = before_truncation
@@ -93,7 +96,14 @@ class PartitionLog:
         self._tail = tail = LogTail(tail_cache, size_bytes_max=config.tail_cache_bytes_max)
         self._snapshots = recovered.snapshots
         self.compaction = LogCompaction(
-            filesystem, self.directory, self.files, self._history, self._health, tail=tail, snapshots=self._snapshots
+            filesystem,
+            self.directory,
+            self.files,
+            self._history,
+            self._health,
+            tail=tail,
+            snapshots=self._snapshots,
+            times=self.append_times,
         )
 
     @classmethod
@@ -258,7 +268,8 @@ class PartitionLog:
         Raises: as `read`.
         """
         self._health.check_usable()
-        return self._reader.find_timestamp(timestamp_ms, self._offsets(start_offset, end_offset), now_ms=now_ms)
+        offsets = self._offsets(start_offset, end_offset)
+        return self._reader.find_timestamp(timestamp_ms, offsets, self.append_times, now_ms=now_ms)
 
     def newest_timestamp(self, *, start_offset: int = 0, end_offset: int | None = None) -> TimestampOffset | None:
         """The first record with the newest timestamp, below `end_offset`; on any thread.
@@ -299,7 +310,7 @@ class PartitionLog:
             data: the bytes, kept in memory too: not to be changed afterwards.
             headers: those of `data` as stamped, if the caller has them; checksums are the caller's to check.
             allow_gap: whether an offset may be above the log end, as for followers of compacted logs.
-            now_ms: the broker's wall clock, by which segments are closed whose records have no plausible times.
+            now_ms: the cluster time, from which the batches age. Without it, they age from their last timestamp.
 
         Raises:
             DiskFull: nothing was written, and the log goes on as it was.
@@ -321,24 +332,40 @@ class PartitionLog:
                 has_gap = has_gap or header.base_offset != end_offset
                 end_offset = header.base_offset
             end_offset += header.last_offset_delta + 1
+        times = self.append_times
+        time_ms = header.max_timestamp_ms if now_ms is None else now_ms
+        if end_offset <= times.end_offset:  # a follower that catches up has the leader's times
+            time_ms = times.latest_ms(self.log_end_offset, end_offset, time_ms)
         try:
             active, config = self._segments.active, self._config
-            if active is None:
-                active = self.files.add_segment(self.log_end_offset)
-            elif must_roll(active, config, len(data), end_offset, header, now_ms) and active.size_bytes:
-                active = self._roll(active)
+            if active is None or not active.size_bytes or must_roll(active, config, len(data), end_offset, time_ms):
+                active = self._segment_for_append(len(data), end_offset, time_ms)
             if has_gap:
                 stored, stored_headers = self._prepare_gaps(data, headers)
             else:
                 stored, stored_headers = data, headers
             if not self.files.has_unsynced_active:
                 self.files.note_unsynced(active)
-            active.append(stored, stored_headers, config, self.space, now_ms)
+            active.append(stored, stored_headers, config, self.space)
             failpoint("storage.log.append.after_write")
         except OSError as error:
             raise self._append_failed(error) from error
         self._tail.append(data, headers[0].base_offset, end_offset)
+        times.note(self.log_end_offset, end_offset, time_ms)
         self.log_end_offset = end_offset
+
+    def _segment_for_append(self, size_bytes: int, end_offset: int, time_ms: int) -> Segment:
+        """The active segment, or a new one if there is none or it must be closed."""
+        active = self._segments.active
+        if active is None:
+            active = self.files.add_segment(self.log_end_offset)
+        elif active.size_bytes:
+            active.began_ms = self.append_times.latest_ms(active.base_offset, active.base_offset + 1, time_ms)
+            if not must_roll(active, self._config, size_bytes, end_offset, time_ms):
+                return active
+            active = self._roll(active)
+        active.began_ms = time_ms
+        return active
 
     def _prepare_gaps(self, data: bytes, headers: Sequence[BatchHeader]) -> tuple[bytes, Sequence[BatchHeader]]:
         """Return what to store for an append that skips offsets."""
@@ -396,7 +423,9 @@ class PartitionLog:
             log=repr(self),
         )
         probe("storage.log.begins_inside_batch")
+        periods = self.append_times.between(0, self.append_times.end_offset)
         self.truncate_fully_and_start_at(first.base_offset, producers)
+        self.append_times.adopt(0, periods)
         self.append(data, headers, allow_gap=True, now_ms=now_ms)
         self.advance_log_start(start_offset)
 
@@ -407,6 +436,7 @@ class PartitionLog:
 
     def _roll(self, active: Segment) -> Segment:
         self.files.close_active(active)
+        self.append_times.close_period()
         failpoint("storage.log.roll.before_create")
         segment = self.files.add_segment(self.log_end_offset)
         probe("storage.segment.rolled")
@@ -532,6 +562,7 @@ class PartitionLog:
                 self._snapshots.write(offset, producers)
                 self._snapshots.sync(offset)
             self._history.truncate_from_end(0)
+            self.append_times.truncate(0)
             self.files.add_segment(offset).open_for_append().sync()
             self.log_start_offset = offset
             self._end_at(offset)
@@ -552,6 +583,7 @@ class PartitionLog:
         self.high_watermark = min(self.high_watermark, end)
         self._tail.truncate_to(end)
         self._history.truncate_from_end(end)
+        self.append_times.truncate(end)
         self._snapshots.remove_above(end)
         self.files.settle(end)
 
@@ -592,6 +624,7 @@ class PartitionLog:
         count = self._health.on_disk(
             lambda: count_deletable(
                 segments,
+                self.append_times,
                 now_ms=now_ms,
                 high_watermark=high_watermark,
                 log_start_offset=self.log_start_offset,

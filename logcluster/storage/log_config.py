@@ -26,8 +26,8 @@ class LogConfig:
     Args:
         segment_bytes: a segment is closed before it would exceed this size.
         segment_batches_max: a segment is closed when it has this many batches, which limits the recovery time.
-        segment_ms: a segment is closed when its records span more time than this.
-        retention_ms: a segment whose newest record is older may be deleted; None for no limit.
+        segment_ms: a segment is closed when its appends span more time than this.
+        retention_ms: a segment whose newest record was stored longer ago may be deleted; None for no limit.
         retention_bytes: the oldest segments may be deleted while the rest has at least this size; None for no limit.
         max_message_bytes: the largest batch that a client may append; not checked here.
         index_interval_bytes: the distance between two entries of the sparse index.

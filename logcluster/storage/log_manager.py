@@ -4,6 +4,7 @@
     lock                 held while a process uses the directory
     checkpoint.json      recovery point, high watermark and log start of each log
     ballast              reserved blocks that are released at startup if the disk is full
+    append-times         when the records of each log were stored
     boot.json            the machine's boot ID at the last startup that completed recovery
     time.json            a recent cluster time, against which the next start checks its clock
     tiering.json         the location of the object store, if any, for an offline rebuild of the quorum
@@ -24,6 +25,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
+from hashlib import blake2b
 
 from logcluster.model.errors import CorruptLog, DiskFull, LogClusterError, StorageFailure
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
@@ -31,11 +33,19 @@ from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
+from logcluster.storage.append_times_file import (
+    APPEND_TIMES_FILE,
+    encode_append_times,
+    entry_of,
+    read_append_times,
+    recover_times,
+)
 from logcluster.storage.ballast import keep_ballast, make_room
 from logcluster.storage.checkpoint_write import CheckpointWrite
 from logcluster.storage.checkpoints import (
     CLEAN_SHUTDOWN_FILE,
     QUARANTINE_FILE,
+    TEMPORARY_SUFFIX,
     LogDirectoryIdentity,
     PartitionCheckpoint,
     PartitionMetadata,
@@ -43,6 +53,7 @@ from logcluster.storage.checkpoints import (
     read_checked,
     write_checked,
     write_partition_checkpoints,
+    write_whole,
 )
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import DirectoryLock, Filesystem, join
@@ -116,6 +127,8 @@ class LogManager:
         self.unverified = UnverifiedLogs(self.torn, was_verified=False)
         self._stored: dict[str, PartitionCheckpoint] = {}
         self._checkpoint_version = 0
+        self._times_digest = b""
+        """Of the append times on the disk, so that an idle directory writes nothing."""
         self._trash: list[str] = []
         self._is_closed = False
 
@@ -225,7 +238,15 @@ class LogManager:
         if journal.writes:
             _log.info("journal_replayed", logs=len(journal.writes))
         discard_journal(self._filesystem, self.directory)
+        self._recover_append_times()
         note_boot(self._filesystem, self.directory, last.boot_id)
+
+    def _recover_append_times(self) -> None:
+        stored = read_append_times(self._filesystem, self.directory)
+        for log in self.logs():
+            recover_times(log, stored)
+        if stored is None:  # estimates depend on this machine's clock, so later records must never need them
+            self.write_append_times([entry_of(log) for log in self.logs()])
 
     def _create_journal(self, size_bytes_max: int, seed: bytes) -> None:
         try:
@@ -406,6 +427,7 @@ class LogManager:
         if stale is not None:
             stale.close(clean=False)
             log.files.sync_lock = stale.files.sync_lock  # the journal waits on this one
+            log.append_times.adopt(0, stale.append_times.between(0, log.log_end_offset))
         checkpoint = self._stored.get(log.directory_name, PartitionCheckpoint())
         log.high_watermark = min(max(checkpoint.high_watermark, log.log_start_offset), log.log_end_offset)
         self._logs[key] = log
@@ -537,6 +559,26 @@ class LogManager:
             raise self.fail(storage_failure(error, self.directory)) from error
         self._stored = checkpoints
 
+    def write_append_times(self, entries: list[bytes], *, writer: str = "") -> None:
+        """Replace the stored append times by these results of `entry_of`; on any thread.
+
+        Raises:
+            StorageFailure: the disk failed; the directory has stopped.
+        """
+        data = encode_append_times(entries)
+        digest = blake2b(data).digest()
+        if digest == self._times_digest or self.failure is not None or self._is_closed:
+            return
+        try:
+            write_whole(self._filesystem, self.directory, APPEND_TIMES_FILE, data, writer=writer)
+        except OSError as error:
+            if is_disk_full(error):
+                with suppress(OSError):
+                    self._filesystem.remove(join(self.directory, APPEND_TIMES_FILE + writer + TEMPORARY_SUFFIX))
+                return  # the records that the old file lacks are kept longer
+            raise self.fail(storage_failure(error, self.directory)) from error
+        self._times_digest = digest
+
     def _retire_journal(self) -> bool:
         try:
             return self.journal is None or (self.failure is None and self.journal.retire())
@@ -652,6 +694,7 @@ class LogManager:
                 self.journal.close(clean=is_clean)
             if is_clean:
                 failpoint("storage.log_manager.close.before_checkpoint")
+                self.write_append_times([entry_of(log) for log in self.logs()])
                 checkpoints = self._final_checkpoints()
                 write_partition_checkpoints(self._filesystem, self.directory, checkpoints)
                 failpoint("storage.log_manager.close.before_clean_marker")

@@ -12,16 +12,18 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
+from logcluster.core.replication.append_times import AppendTimes
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.errors import CorruptMessage, UnsupportedVersion
 from logcluster.record.batch import HEADER_SIZE_BYTES, BatchHeader, check_crc, decode_records, read_header
 from logcluster.record.control import ControlRecord
 from logcluster.record.steps import DecodedRecord
 from logcluster.record.timestamp_search import TimestampOffset, TimestampSearch
-from logcluster.record.timestamps import NO_TIMESTAMP, is_plausible
+from logcluster.record.timestamps import NO_TIMESTAMP
 from logcluster.storage.batch_scan import LogRead, misplacement, pass_sound, wrong_epoch
 from logcluster.storage.filesystem import File
 from logcluster.storage.fillers import is_filler, without_fillers
+from logcluster.storage.log_retention import stored_ms
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import segment_for
 
@@ -246,35 +248,30 @@ def find_timestamp(
     start_offset: int,
     end_offset: int,
     epochs: LeaderEpochHistory,
+    times: AppendTimes | None = None,
     now_ms: int | None = None,
 ) -> TimestampOffset | None:
     """The first record from `start_offset` on, below `end_offset`, that is not older than `timestamp_ms`.
 
-    See `TimestampSearch` for `now_ms`.
+    See `TimestampSearch` for `now_ms`. With `times`, a timestamp far ahead does not make an older segment match.
 
     Raises:
         CorruptLog, OSError: as `iterate_batches`.
     """
     search = TimestampSearch(timestamp_ms, range(start_offset, end_offset), now_ms=now_ms)
     believed_ms = search.believed_ms
-    for number, segment in enumerate(segments):
+    for segment in segments:
         if segment.next_offset <= start_offset or segment.max_timestamp_ms < timestamp_ms:
             continue
         if segment.base_offset >= end_offset:
             break
-        if segment.max_timestamp_ms > believed_ms and _was_full_before(segments[number:], timestamp_ms, believed_ms):
+        is_ahead = segment.max_timestamp_ms > believed_ms
+        if is_ahead and times is not None and stored_ms(segment, times, believed_ms) < timestamp_ms:
             continue
         _search_segment(segment, search, timestamp_ms, start_offset, epochs)
         if search.found is not None:
             return search.found
     return None
-
-
-def _was_full_before(segments: Sequence[Segment], timestamp_ms: int, believed_ms: int) -> bool:
-    """Whether the first segment ends before `timestamp_ms`, by the record that follows it or by its last write."""
-    if len(segments) > 1 and is_plausible(segments[1].first_timestamp_ms, believed_ms):
-        return segments[1].first_timestamp_ms < timestamp_ms
-    return segments[0].last_write_ms < timestamp_ms
 
 
 def _search_segment(

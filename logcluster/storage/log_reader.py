@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final, TypeVar
 
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
+from logcluster.core.replication.append_times import AppendTimes
 from logcluster.model.errors import CorruptLog, LogClusterError, OffsetNotAvailable
 from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
@@ -60,7 +61,9 @@ class LogReader:
 
         return self._read_files(work)
 
-    def find_timestamp(self, timestamp_ms: int, offsets: range, *, now_ms: int | None) -> TimestampOffset | None:
+    def find_timestamp(
+        self, timestamp_ms: int, offsets: range, times: AppendTimes, *, now_ms: int | None
+    ) -> TimestampOffset | None:
         """The first record of `offsets` that is not older than `timestamp_ms`."""
         return self._read_files(
             lambda segments: find_timestamp(
@@ -69,6 +72,7 @@ class LogReader:
                 start_offset=offsets.start,
                 end_offset=offsets.stop,
                 epochs=self._history.known_epochs,
+                times=times,
                 now_ms=now_ms,
             )
         )

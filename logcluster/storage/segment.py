@@ -9,7 +9,7 @@ are read; the log decides what they mean.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Final
 
 from logcluster.model.epochs import LeaderEpochHistory
@@ -19,7 +19,7 @@ from logcluster.model.probes import probe
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlRecord, read_marker
 from logcluster.record.header import CONTROL_FLAG
-from logcluster.record.timestamps import NO_TIMESTAMP, is_plausible
+from logcluster.record.timestamps import NO_TIMESTAMP
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.batch_scan import OFFSET_MAX, BatchScan
 from logcluster.storage.checkpoints import read_whole, write_whole
@@ -32,8 +32,6 @@ from logcluster.storage.log_config import LogConfig
 LOG_SUFFIX: Final = ".log"
 INDEX_SUFFIX: Final = ".index"
 DELETED_SUFFIX: Final = ".deleted"
-_RESTART_MS_MIN: Final = 100
-"""A timestamp that is no further ahead has passed before the broker can restart."""
 
 
 def segment_stem(base_offset: int) -> str:
@@ -49,7 +47,6 @@ class Segment:
         "_directory",
         "_filesystem",
         "_index",
-        "appended_ms",
         "base_offset",
         "batch_count",
         "began_ms",
@@ -88,9 +85,7 @@ class Segment:
         self.size_bytes = 0
         self.batch_count = 0
         self.began_ms = NO_TIMESTAMP
-        """When the first batch was appended, by the broker's clock; not known after a restart."""
-        self.appended_ms = NO_TIMESTAMP
-        """The same for the last batch."""
+        """When the first batch was stored. The log looks it up again whenever it would close the segment."""
         self.first_timestamp_ms = NO_TIMESTAMP
         self.max_timestamp_ms = NO_TIMESTAMP
         self.max_timestamp_offset = base_offset
@@ -221,7 +216,6 @@ class Segment:
         headers: Sequence[BatchHeader],
         config: LogConfig,
         space: DiskSpace | None = None,
-        now_ms: int | None = None,
     ) -> None:
         """Write whole batches at the end; `headers` are those of `data`, in order.
 
@@ -249,10 +243,6 @@ class Segment:
         if position != end:
             raise InvariantViolation("the batch headers must account for every byte", end=end, noted=position)
         self.size_bytes = end
-        if now_ms is not None:
-            self.appended_ms = now_ms
-            if not start or not 0 <= now_ms - self.max_timestamp_ms < self.max_timestamp_ms:
-                self._note_write(now_ms, is_first=not start)
 
     def note(self, position: int, header: BatchHeader, index_interval_bytes: int) -> None:
         """Account for a batch that is in the file at `position`, unless it is a filler."""
@@ -300,21 +290,12 @@ class Segment:
 
     @property
     def last_write_ms(self) -> int:
-        """When the last batch was written, by the machine's clock unless that was behind; asks the disk."""
-        return max(self._filesystem.modified_ms(self.path), self.appended_ms)
-
-    def _note_write(self, now_ms: int, *, is_first: bool) -> None:
-        """Keep the times by which a segment ages if its timestamps are implausible."""
-        if is_first:
-            self.began_ms = now_ms
-        if not is_plausible(self.max_timestamp_ms, now_ms + _RESTART_MS_MIN):
-            # After a crash, the segment ages by the time of its file, and the machine's clock may be behind.
-            with suppress(OSError):  # the batch is written, so the append must not fail
-                self._filesystem.set_modified_ms(self.path, now_ms)
+        """When the last batch was written, by the machine's clock; asks the disk."""
+        return self._filesystem.modified_ms(self.path)
 
     @contextmanager
     def keeping_last_write(self) -> Iterator[None]:
-        """What is done to the file inside adds no batch, so the segment does not become younger by it."""
+        """What is done to the file inside adds no batch, so it does not count as the last write."""
         last_write_ms = self.last_write_ms
         yield
         self._filesystem.set_modified_ms(self.path, last_write_ms)

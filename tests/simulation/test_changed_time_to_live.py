@@ -64,10 +64,9 @@ def test_the_time_to_live_of_a_delayed_job_starts_when_its_queue_has_room():
     backups.play(script)
 
 
-@pytest.mark.parametrize(
-    ("topic", "values"), [("amqp.q", [b"new", b"old"]), ("sqs.q", [b"new", b"old"]), ("t", [b"new"])]
-)
-def test_a_named_queue_does_not_judge_a_job_by_the_producers_timestamp(topic, values):
+@pytest.mark.fails_without("ttl-by-append-time")
+@pytest.mark.parametrize("topic", ["amqp.q", "sqs.q", "t"])
+def test_the_time_to_live_of_a_backfilled_job_counts_from_its_append(topic):
     async def script(_world, client):
         config = {"queue.group": topic, "queue.message.ttl.ms": 10_000}
         await client.admin.create_topic(topic, partitions=1, config=config)
@@ -76,7 +75,8 @@ def test_a_named_queue_does_not_judge_a_job_by_the_producers_timestamp(topic, va
         await asyncio.sleep(5)
         async with client.queue(topic, group=topic) as queue:
             jobs = await queue.read(2, timeout_ms=2_000)
-            assert [job.value for job in jobs] == values
+            assert [job.value for job in jobs] == [b"new", b"old"]
+            assert jobs[1].timestamp_ms == 1_000
             await queue.nack(jobs, delay_ms=6_000)
             assert not await queue.read(1, timeout_ms=10_000)
 

@@ -47,6 +47,7 @@ async def restart(world, skew_ms=12 * HOUR_MS):
 async def check_postponed(world, look):
     """What `look` returns survives the restart, but not the grace period."""
     before = await look()
+    await asyncio.sleep(6)  # a crash loses the append times of the last seconds
     await restart(world)
     assert await look() == before, "it expired early"
     await world.sleep_ms(GRACE_MS)

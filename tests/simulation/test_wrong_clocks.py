@@ -66,7 +66,7 @@ def test_a_suspension_of_the_only_machine_is_no_jump():
 
 @pytest.mark.parametrize("crashes", [False, True])
 @pytest.mark.parametrize("timestamp_ms", [5, EPOCH_MS + HOUR_MS // 2])
-def test_a_segment_without_plausible_timestamps_ages_by_the_cluster_time(timestamp_ms, crashes):
+def test_a_segment_ages_by_the_cluster_time(timestamp_ms, crashes):
     async def script(stage):
         await stage.create_topic("orders", [0], retention_ms=HOUR_MS)
         stage.machine(0).clock.skew_ms = -12 * HOUR_MS

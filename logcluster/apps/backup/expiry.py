@@ -1,7 +1,7 @@
-"""Keeps restored messages from expiring before their consumers are back, and warns of what retention will delete.
+"""Keeps restored messages from expiring before their consumers are back, because no consumer can read a backup.
 
-A queue's time to live bounds how long a message waits for a consumer, and no consumer can read a backup. It therefore
-starts again at the restore. Retention bounds the age of the data itself, so it does not.
+Retention and a topic's time to live count from the append, so they start again by themselves. This module moves the
+expiry times that are part of the data: those in the messages' headers, and in the state of their queues.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from logcluster.model.routing.holding import (
 )
 from logcluster.record.compression import Compression
 from logcluster.record.expiry import may_expire
-from logcluster.record.header import iterate_headers, read_header
+from logcluster.record.header import iterate_headers
 from logcluster.record.queue_records import cut_batch
 from logcluster.runtime.window import for_each
 from logcluster.wire.gen.logcluster.v1.transactions_pb2 import PreparedRecords
@@ -49,10 +49,7 @@ class RestoredAges:
 
     def note(self, target: Target, data: bytes) -> None:
         """These batches are being restored."""
-        if not data or is_holding_topic(target.name):  # its records are due, and expiry delivers them
-            return
-        if not self._is_queue(target):
-            _lower(self._oldest_ms, target.name, read_header(data).max_timestamp_ms)
+        if is_holding_topic(target.name) or not self._is_queue(target):  # expiry delivers the records of the first
             return
         for position, header in iterate_headers(data):
             _lower(self._oldest_ms, target.name, min(header.base_timestamp_ms, header.max_timestamp_ms))
@@ -78,16 +75,10 @@ class RestoredAges:
         """Restart the times to live while the topics are closed. Return the most that each topic's messages gain."""
         admin, now_ms = self._client.admin, self._client._open().cluster_time_ms()
         gains_ms: dict[str, int] = {}
-        outdated: list[str] = []
         overdue: list[str] = []
 
         async def look(name: str) -> None:
             config, oldest_ms = await admin.describe_config(name), self._oldest_ms[name]
-            if (
-                "delete" in config["cleanup.policy"].value
-                and 0 <= int(config["retention.ms"].value) < now_ms - oldest_ms
-            ):
-                outdated.append(name)
             expiry_ms = self._first_expiry_ms.get(name, now_ms + MARGIN_MS)
             if (ttl_ms := int(config[_TTL_KEY].value)) >= 0:
                 expiry_ms = min(expiry_ms, oldest_ms + ttl_ms)
@@ -97,7 +88,11 @@ class RestoredAges:
                 gains_ms[name] = max(0, now_ms - oldest_ms)
 
         await for_each(self._oldest_ms, look, count_max=CALLS_MAX)
-        self._warn(sorted(outdated), sorted(gains_ms.keys() & overdue), sorted(set(overdue) - gains_ms.keys()))
+        if kept := sorted(gains_ms.keys() & overdue):
+            self._warnings.append(
+                f"messages that have outlived their time to live or SQS retention period are kept, and that time "
+                f"starts again: {listed(kept)}; if they must not be delivered, purge the queues before consumers start"
+            )
         return gains_ms
 
     async def _restart(self, name: str, now_ms: int) -> bool:
@@ -105,24 +100,6 @@ class RestoredAges:
             return False
         await self._client.admin.alter_topic(name, {TTL_START_KEY: now_ms})
         return True
-
-    def _warn(self, outdated: Sequence[str], kept: Sequence[str], expiring: Sequence[str]) -> None:
-        if outdated:
-            self._warnings.append(
-                f"retention will soon delete records that are older than retention.ms: {listed(outdated)}; to keep "
-                f"them, run `logcluster topic alter {outdated[0]} -c retention.ms=-1` now"
-            )
-        if kept:
-            self._warnings.append(
-                f"messages that have outlived their time to live or SQS retention period are kept, and that time "
-                f"starts again: {listed(kept)}; if they must not be delivered, purge the queues before consumers start"
-            )
-        if expiring:
-            self._warnings.append(
-                f"messages that have outlived their time to live or SQS retention period expire at once: "
-                f"{listed(expiring)}; to read them, restore a plain copy with "
-                f"`--topic {expiring[0]}=NEW_NAME -c retention.ms=-1`"
-            )
 
 
 def _lower(times_ms: dict[str, int], name: str, time_ms: int) -> None:

@@ -106,7 +106,7 @@ async def restore_backup(  # noqa: PLR0913
         rewind: With `until_ms`, move every group back to where it was in the newest backup before that time, or else
             to the start of the log.
         dry_run: Check the cluster and the files, and write nothing. The result has no size and no counts, and lacks
-            the warnings about expiry, retention and conflicting definitions.
+            the warnings about expiry and conflicting definitions.
         endpoint: The URL of an S3 service other than Amazon's. Defaults to `AWS_ENDPOINT_URL`.
         timeout_ms: How long a partition may be unavailable before the restore fails, in milliseconds.
         on_progress: Called after each step.

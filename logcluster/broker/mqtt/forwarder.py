@@ -31,7 +31,7 @@ from logcluster.runtime.event_log import get_logger
 log = get_logger("mqtt")
 
 LATE_MS: Final = 10_000
-"""A message that has waited so long for its topic is stamped again, so that the wait does not shorten its retention."""
+"""A message that has waited so long for its topic is stamped again: its expiry interval counts from its timestamp."""
 BATCH_BYTES: Final = 512 * KIB
 
 

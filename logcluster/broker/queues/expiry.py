@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from logcluster.broker.cluster_clock import is_certain, time_gap
+from logcluster.broker.cluster_clock import is_certain, stamp_ms, time_gap
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.metadata.former_ttls import former_ttls
 from logcluster.core.queues.queue_partition import QueuePartitionState
@@ -18,7 +18,9 @@ GRACE_MS: Final = 100
 AWAITED_MS: Final = 5_000
 """How long a record outlasts its time to live or a length limit, if a consumer had room for it when it arrived."""
 FRESH_MS: Final = 1_000
-"""Such a record must be read this soon after its timestamp, or the worker was not waiting when it arrived."""
+"""Such a record must be read this soon after its arrival, or the worker was not waiting when it arrived."""
+LATE_MS: Final = 1_000
+"""The topic's time to live counts from the append of a record whose timestamp is further before that."""
 AHEAD_MS_MAX: Final = 60_000
 """A timestamp further in the future comes from a wrong clock."""
 _ALL_TIMES: Final = range(1, EXPIRY_MS_MAX)
@@ -89,22 +91,41 @@ class MessageExpiry:
         own, wall_ms = dict(cut.expiries), self._clock.now_ms()
         former = former_ttls(self._replica.config.queue_message_ttl_former)
         times = []
-        for offset, timestamp_ms in zip(cut.offsets, timestamps_of(cut), strict=True):
+        for offset, timestamp_ms, arrival_ms in self._arrivals(cut):
             time_ms = own.get(offset, EXPIRY_MS_MAX)
-            if ttl_ms is not None and timestamp_ms >= 0:
+            # ablation restore-restarts-ttl: False
+            if 0 <= timestamp_ms < start_ms:
+                time_ms += start_ms - timestamp_ms
+            if ttl_ms is not None:
                 life_ms = ttl_ms
                 for end_ms, former_ms in former:
                     if timestamp_ms < end_ms:
                         life_ms = max(life_ms, former_ms)
-                time_ms = min(time_ms, timestamp_ms + life_ms)
-            # ablation restore-restarts-ttl: False
-            if 0 <= timestamp_ms < start_ms:
-                time_ms += start_ms - timestamp_ms
+                # ablation restore-restarts-ttl: min(time_ms, arrival_ms + life_ms)
+                time_ms = min(time_ms, (arrival_ms if arrival_ms > start_ms else start_ms) + life_ms)
             if time_ms < EXPIRY_MS_MAX:
                 if timestamp_ms > wall_ms + AHEAD_MS_MAX and self._may_count_from_now():
                     time_ms = min(time_ms, wall_ms + abs(time_ms - timestamp_ms))
                 times.append((offset, max(1, time_ms)))
         return times
+
+    def _arrivals(self, cut: CutBatch) -> Iterator[tuple[int, int, int]]:
+        """The offset, timestamp and arrival time of each record.
+
+        The append time is known only approximately, so a timestamp that agrees with it counts instead. In doubt, a
+        delay queue prefers the timestamp, because its expiry delivers; other queues keep the record longer.
+        """
+        append_times, end_offset = self._replica.log.append_times, cut.header.next_offset
+        stored_ms = append_times.latest_ms(end_offset - 1, end_offset, stamp_ms(self._clock))
+        earliest_ms = min(append_times.earliest_ms(end_offset - 1), stored_ms) if self._is_delay_queue else stored_ms
+        timestamps, credible_ms = timestamps_of(cut), earliest_ms - LATE_MS
+        # ablation ttl-by-append-time: timestamps
+        arrivals = (
+            timestamps
+            if min(timestamps, default=0) >= credible_ms
+            else [one if one >= credible_ms else stored_ms for one in timestamps]
+        )
+        return zip(cut.offsets, timestamps, arrivals, strict=True)
 
     def _may_count_from_now(self) -> bool:
         """A record from the future would block a delay queue. Other queues keep it, because their expiry deletes."""
@@ -130,8 +151,8 @@ class MessageExpiry:
         due = [item for item in times if wall_ms - FRESH_MS <= item[1] <= wall_ms + GRACE_MS]
         if not due or not self.is_topics_queue:
             return times, {}
-        timestamps = dict(zip(cut.offsets, timestamps_of(cut), strict=True))
-        immediate = [offset for offset, time_ms in due if 0 <= timestamps[offset] - time_ms <= GRACE_MS]
+        arrivals = {offset: arrival_ms for offset, _, arrival_ms in self._arrivals(cut)}
+        immediate = [offset for offset, time_ms in due if 0 <= arrivals[offset] - time_ms <= GRACE_MS]
         graced = immediate[: max(0, self._credit() - core.ready_count)] if immediate else []
         return list((dict(times) | dict.fromkeys(graced, wall_ms + GRACE_MS)).items()), dict.fromkeys(graced, 1)
 

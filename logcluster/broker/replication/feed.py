@@ -51,7 +51,7 @@ from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
 from logcluster.runtime.scope import TaskScope
-from logcluster.storage.batch_scan import has_batch
+from logcluster.storage.batch_scan import OFFSET_MAX, has_batch
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import (
     Buffer,
@@ -98,6 +98,7 @@ class FeedSubscription:
         "replica",
         "sent_high_watermark",
         "sent_log_start",
+        "sent_times_end",
     )
 
     def __init__(self, feed: ReplicaFeed, handle: int, leadership: Leadership, next_offset: int) -> None:
@@ -109,6 +110,7 @@ class FeedSubscription:
         self.next_offset = next_offset
         self.sent_high_watermark = -1
         self.sent_log_start = -1
+        self.sent_times_end = OFFSET_MAX
         self.readers_until_ms = 0
         self.is_copying = False
         self.is_reading = False
@@ -205,6 +207,8 @@ class ReplicaFeed:
         self._room = DiskSpaceLevel.PLENTY
         self._subscriptions: dict[int, FeedSubscription] = {}
         self._responses: list[pb.PartitionData] = []
+        self._untimed: dict[FeedSubscription, None] = {}
+        """They get old records, whose append times must be sent first."""
         self._read_news: list[PartitionNews] = []
         """What was read from disk, to be sent."""
         self._cold: dict[FeedSubscription, None] = {}
@@ -370,6 +374,9 @@ class ReplicaFeed:
             previous.end(NotLeaderOrFollower("the subscription was replaced by a newer one from the same follower"))
         failpoint("replication.feed.before_subscription")
         subscription = FeedSubscription(self, handle, leadership, fetch_offset)
+        if request.HasField("append_times_end"):
+            subscription.sent_times_end = request.append_times_end
+            self._send_times_below(subscription, log.log_end_offset)
         self._subscriptions[handle] = subscription
         leadership.subscriptions[self.follower_id] = subscription
         leadership.state.reset_replica(self.follower_id, broker_epoch=self.follower_broker_epoch)
@@ -433,6 +440,7 @@ class ReplicaFeed:
         self.ready.pop(subscription, None)
         self._starved.pop(subscription, None)
         self._cold.pop(subscription, None)
+        self._untimed.pop(subscription, None)
         self.copier.remove(subscription)
         self.unsent_high_watermarks.pop(subscription, None)
         leadership = subscription.leadership
@@ -450,6 +458,8 @@ class ReplicaFeed:
     def _fill(self) -> None:
         """Send one message of what is ready; what is left goes in the next turn."""
         news = []
+        if self._untimed and self._control is None:
+            self._control = self._take_times()
         if self._control is None:
             news = self.collect()
             if self._responses:
@@ -461,8 +471,23 @@ class ReplicaFeed:
         elif self._control is not None:
             message, self._control = self._control, None
             self.stream.send_now((message.SerializeToString(),))
-        if self.ready or self._responses or self._read_news or self._control is not None:
+        if self.ready or self._responses or self._read_news or self._untimed or self._control is not None:
             self.stream.write_soon()
+
+    def _send_times_below(self, subscription: FeedSubscription, offset: int) -> None:
+        # ablation append-times-replicated: False
+        if subscription.sent_times_end < offset:
+            self._untimed[subscription] = None
+
+    def _take_times(self) -> pb.ReplicateResponse:
+        message = pb.ReplicateResponse()
+        for subscription in list(islice(self._untimed, PARTITIONS_PER_MESSAGE_MAX)):
+            del self._untimed[subscription]
+            log, start_offset = subscription.replica.log, subscription.sent_times_end
+            periods = log.append_times.between(start_offset, log.log_end_offset)
+            message.append_times.add(handle=subscription.handle, start_offset=start_offset, periods=periods)
+            subscription.sent_times_end = log.log_end_offset
+        return message
 
     def _take_responses(self) -> list[pb.PartitionData]:
         """As many as fit into a message; those with producer state can be large."""
@@ -574,6 +599,7 @@ class ReplicaFeed:
     def send_read(self, subscription: FeedSubscription, data: bytes, *, log_end_offset: int) -> None:
         """Send batches that were read from disk. A copy ends with the batches that reach `log_end_offset`."""
         self._credit_bytes -= len(data)
+        self._send_times_below(subscription, subscription.next_offset)
         handle, _, high_watermark, log_start_offset, _ = _news(subscription, data)
         self._read_news.append((handle, data, high_watermark, log_start_offset, log_end_offset))
         self.stream.write_soon()

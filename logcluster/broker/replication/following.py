@@ -7,6 +7,7 @@ Its stream (`stream`) delivers the leader's messages, and the role leaves that s
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
@@ -20,8 +21,9 @@ from logcluster.core.replication.follower import FollowerState, Refuse
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import DiskFull, LogClusterError
 from logcluster.model.probes import probe
-from logcluster.record.header import CONTROL_FLAG
+from logcluster.record.header import CONTROL_FLAG, BatchHeader
 from logcluster.storage.batch_scan import has_batch
+from logcluster.storage.log_retention import segment_runs
 
 _NO_ROOM: Final = DiskSpaceLevel.NONE
 """A member of an enum takes long to look up."""
@@ -91,6 +93,8 @@ class Following(Role[int]):
     def on_subscribe(self) -> None:
         """A new subscription starts. The leader sends it as a copy if a move is adding this replica."""
         self.replica.is_copying = self._copy_throttle is not None
+        log = self.replica.log
+        log.append_times.truncate(log.log_end_offset)  # this leader may have other records beyond it
 
     def on_copied(self, size_bytes: int, leader_end_offset: int, throttles: CopyThrottles) -> None:
         """A chunk of the copy was appended. Delaying its report keeps the leader's window closed."""
@@ -115,7 +119,7 @@ class Following(Role[int]):
 
         Raises:
             CorruptMessage: see `check_replicated`; nothing was written.
-            DiskFull: nothing was written; ask again when there is room.
+            DiskFull: some or none were written; ask again when there is room.
             StorageFailure: the disk failed.
         """
         replica = self.replica
@@ -130,7 +134,17 @@ class Following(Role[int]):
         ):
             probe("replication.follower.full_disk_refused_batches")
             raise DiskFull("this follower's disk is full", topic=replica.topic, partition=replica.index)
-        first = headers[0]
+        if len(headers) == 1 or log.append_times.end_offset <= log.log_end_offset:
+            self._write(data, headers, wall_ms, now_ms)
+            return
+        position = 0
+        for run in segment_runs(headers, log.append_times, log.config.segment_ms, wall_ms):
+            start, position = position, position + sum(header.size_bytes for header in run)
+            self._write(data[start:position], run, wall_ms, now_ms)
+
+    def _write(self, data: bytes, headers: Sequence[BatchHeader], wall_ms: int, now_ms: int) -> None:
+        replica = self.replica
+        log, first = replica.log, headers[0]
         if first.leader_epoch < self._unused_epoch_max and first.leader_epoch < (log.leader_epochs.latest or 0):
             probe("replication.follower.unused_epoch_dropped")
             # This replica once led an epoch in which it wrote nothing; what comes now was written before it.

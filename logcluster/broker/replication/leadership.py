@@ -107,6 +107,7 @@ class Leadership(Role[int]):
         # Even though nothing is written yet, so that a follower that saw a later epoch finds where to cut.
         replica.log.assign_leader_epoch(registration.leader_epoch)
         failpoint("replication.lead.after_epoch")
+        replica.log.append_times.complete(replica.log.log_end_offset, stamp_ms(replica.clock))
         self.state = LeaderState(
             registration,
             settings,

@@ -389,6 +389,7 @@ class ReplicaStream:
             last_epoch=position.last_epoch,
             log_start_offset=position.log_start_offset,
             reported_offset=replica.reported_offset,
+            append_times_end=log.append_times.end_offset,
         )
 
     # -- from the leader -----------------------------------------------------------------------------------------
@@ -411,6 +412,9 @@ class ReplicaStream:
         """Take in a message of any kind and size."""
         if isinstance(response, pb.ReplicateResponse):
             partitions: Sequence[pb.PartitionData | PartitionNews] = response.partitions
+            for times in response.append_times:
+                if (subscription := self._by_handle.get(times.handle)) is not None:
+                    subscription.following.replica.log.append_times.adopt(times.start_offset, times.periods)
         else:
             partitions = response
         self._is_taking = True

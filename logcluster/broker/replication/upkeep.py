@@ -15,7 +15,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from logcluster.broker.cluster_clock import safe_retention_ms
+from logcluster.broker.cluster_clock import safe_retention_ms, stamp_ms
 from logcluster.broker.replication.flusher import Flusher
 from logcluster.broker.replication.holds import DeletionHolds
 from logcluster.broker.replication.hosted import HostedPartitions
@@ -32,6 +32,7 @@ from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
 from logcluster.runtime.ticks import wait_for_tick
+from logcluster.storage.append_times_file import entry_of
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_flush import SYNCER
 from logcluster.storage.log_manager import LogManager
@@ -54,6 +55,8 @@ SWEPT_PRODUCERS_PER_TURN: Final = 10_000
 SWEPT_PARTITION_COST: Final = 20
 EARLY_RETENTION_MS: Final = 2_000
 """So often retention runs while the disk is short of room."""
+APPEND_TIMES_BYTES_PER_MS: Final = 100
+"""A larger file of append times is written less often."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,6 +110,8 @@ class ReplicaUpkeep:
         self._checkpoints_due = 0
         self._checkpointing = asyncio.Lock()
         self._checkpoint_wanted = asyncio.Event()
+        self._has_new_times = False
+        self._next_times_ms = 0
         self._next_epochs_ms = 0
         self._trash: list[tuple[int, list[str]]] = []
         self._next_space_ms = 0
@@ -131,6 +136,7 @@ class ReplicaUpkeep:
 
     def note_role_changes(self, count: int) -> None:
         """So many partitions are about to change roles; of many, clients then send all that has waited."""
+        self._has_new_times = True
         if count >= ROLE_CHANGES_MANY:
             self._next_epochs_ms = self._clock.monotonic_ms() + EPOCHS_PAUSE_MS
 
@@ -187,6 +193,17 @@ class ReplicaUpkeep:
             await self._checkpoint_wanted.wait()
             self._checkpoint_wanted.clear()
             await self.checkpoint()
+            if self._has_new_times and self._clock.monotonic_ms() >= self._next_times_ms:
+                await self._write_append_times()
+
+    async def _write_append_times(self) -> None:
+        self._has_new_times = False
+        entries: list[bytes] = []
+        async for logs in in_turns(list(self._log_manager.logs()), self._clock):
+            entries += map(entry_of, logs)
+        self._next_times_ms = self._clock.monotonic_ms() + sum(map(len, entries)) // APPEND_TIMES_BYTES_PER_MS
+        with suppress(LogClusterError):  # the directory has stopped, and says so itself
+            await self._disk.run(partial(self._log_manager.write_append_times, entries, writer=".background"))
 
     async def _sweep_producers(self, budget: ProducerBudget, now_ms: int) -> None:
         cost = 0
@@ -295,6 +312,7 @@ class ReplicaUpkeep:
         if self._checkpoints_due == 0 or self._log_manager.failure is not None:
             return
         self._checkpoints_due -= 1
+        self._has_new_times = True
         self._flusher.flush_lazily()
         held_back: list[Partition] = []
         async for hosted in in_turns(list(self._hosted), self._clock):
@@ -320,6 +338,7 @@ class ReplicaUpkeep:
     async def apply_retention(self, now_ms: int) -> None:
         """Delete old segments, by the cluster time, and forget idle producers, by the monotonic `now_ms`."""
         wall_ms = self._clock.now_ms()
+        self._has_new_times = True
         async for some in in_turns(list(self._hosted), self._clock):
             for partition in some:
                 if partition.log.failure is None:
@@ -334,6 +353,8 @@ class ReplicaUpkeep:
         """
         log, leadership = partition.log, partition.leadership
         failpoint("replication.upkeep.before_retention")
+        if leadership is not None:  # the cluster time may have been set back
+            log.append_times.complete(log.log_end_offset, stamp_ms(self._clock))
         # ablation retention-by-leader: not partition.replica.is_tiered
         if leadership is not None and not partition.replica.is_tiered:
             start_offset = log.log_start_offset

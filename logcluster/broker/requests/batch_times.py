@@ -5,9 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.broker.replication.replica import Replica
-from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.model.errors import InvalidTimestamp
-from logcluster.record.header import APPEND_TIME_FLAG, HEADER_SIZE_BYTES, BatchHeader, NewBatch, read_header, seal
+from logcluster.record.header import BatchHeader, NewBatch
 from logcluster.record.timestamps import RecordTimes, check_times, correct_newest
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
@@ -18,8 +17,6 @@ AHEAD_WARNING_MS: Final = 3_600_000
 """A timestamp further ahead than this is probably a wrong clock or a wrong unit."""
 WARNING_INTERVAL_MS: Final = 600_000
 WARNINGS_PER_INTERVAL_MAX: Final = 20
-LATE_MS: Final = 1_000
-"""At most this much of a named queue's time to live can pass before a record is appended."""
 
 
 class AheadWarnings:
@@ -49,10 +46,8 @@ def plain_times(replica: Replica, now_ms: int) -> tuple[int, int]:
     config = replica.config
     if replica.stamps_append_time:
         return 0, -1  # none
-    before_max_ms = config.message_timestamp_before_max_ms
-    if _counts_from_arrival(replica):
-        before_max_ms = min(before_max_ms, LATE_MS)
-    return max(0, now_ms - before_max_ms), now_ms + min(config.message_timestamp_after_max_ms, AHEAD_WARNING_MS)
+    oldest_ms = max(0, now_ms - config.message_timestamp_before_max_ms)
+    return oldest_ms, now_ms + min(config.message_timestamp_after_max_ms, AHEAD_WARNING_MS)
 
 
 def settle_times(
@@ -60,8 +55,7 @@ def settle_times(
 ) -> NewBatch:
     """The batch as it may be appended: within the topic's limits, with its largest timestamp in the header.
 
-    A topic that stamps append time takes every batch as it is. An AMQP or SQS queue counts its time to live from
-    a message's arrival, so a batch with an older record gets the append time there.
+    A topic that stamps append time takes every batch as it is.
 
     Raises:
         InvalidTimestamp: a record is too old or too new; nothing was written.
@@ -78,12 +72,4 @@ def settle_times(
             error.facts["timestamp_min_ms"] = max(0, now_ms - config.message_timestamp_before_max_ms)
             error.facts["timestamp_max_ms"] = now_ms + config.message_timestamp_after_max_ms
             raise
-    if times[0] < now_ms - LATE_MS and _counts_from_arrival(replica):
-        header = header._replace(attributes=header.attributes | APPEND_TIME_FLAG, max_timestamp_ms=now_ms)
-        batch = seal(header, memoryview(batch)[HEADER_SIZE_BYTES:])
-        return batch, read_header(batch)
     return correct_newest(batch, header, times)
-
-
-def _counts_from_arrival(replica: Replica) -> bool:
-    return replica.config.queue_message_ttl_ms is not None and replica.topic.startswith(NAMED_QUEUE_PREFIXES)

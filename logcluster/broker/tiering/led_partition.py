@@ -18,7 +18,7 @@ from logcluster.broker.tiering import local_log
 from logcluster.broker.tiering.writer import RemoteWriter, Services
 from logcluster.model.backoff import Backoff
 from logcluster.model.disk_space_level import DiskSpaceLevel
-from logcluster.model.errors import LogClusterError, OffsetNotAvailable, RemoteStorageUnavailable
+from logcluster.model.errors import LogClusterError, RemoteStorageUnavailable
 from logcluster.model.probes import probe
 from logcluster.model.tiering.remote_log import RemoteLog
 
@@ -59,7 +59,7 @@ class LedPartition:
 
     def check_room(self) -> None:
         """Full disks would fail the producers, and move the leadership, which cancels the uploads that free space."""
-        if self._is_short_of_space() and not self._is_failing and self._is_behind():
+        if self._is_short_of_space() and not self._is_failing and self._writer.is_behind:
             probe("tiering.append.waits_for_uploads")
             raise RemoteStorageUnavailable(
                 "records arrive faster than they are uploaded, and a disk is nearly full",
@@ -69,12 +69,6 @@ class LedPartition:
     def _is_short_of_space(self) -> bool:
         is_own_short = self._services.replicas.disk_room is not DiskSpaceLevel.PLENTY
         return is_own_short or self._leadership.state.has_member_short_of_space()
-
-    def _is_behind(self) -> bool:
-        try:
-            return self._writer.is_behind
-        except OSError:
-            return False  # `check` reports it
 
     def may_skip_uploaded(self, follower_id: int) -> bool:
         return self._relies_on_store and not self._is_failing and self._services.sharing.is_shared_with(follower_id)
@@ -101,15 +95,12 @@ class LedPartition:
         replica = self._replica
         if self._leadership.is_over or replica.log.failure is not None or self._services.scope.is_closed:
             return
-        try:
-            self._expire_local_records()
-            self._delete_local_segments()
-            if _is_idle(self._start_task) and self._is_start_pending():
-                self._start_task = self._services.scope.spawn(self._commit_start(), name="start")
-            if _is_idle(self._store_task) and self._writer.has_work:
-                self._store_task = self._services.scope.spawn(self._work(), name="store")
-        except OSError as error:
-            self._failed(_unknown_age(error))
+        self._expire_local_records()
+        self._delete_local_segments()
+        if _is_idle(self._start_task) and self._is_start_pending():
+            self._start_task = self._services.scope.spawn(self._commit_start(), name="start")
+        if _is_idle(self._store_task) and self._writer.has_work:
+            self._store_task = self._services.scope.spawn(self._work(), name="store")
 
     # -- the local disk ----------------------------------------------------------------------------------------------
 
@@ -196,8 +187,8 @@ class LedPartition:
                 if not is_due():
                     return
                 await attempt()
-            except (LogClusterError, OSError) as error:
-                on_error(_unknown_age(error) if isinstance(error, OSError) else error)
+            except LogClusterError as error:
+                on_error(error)
                 await self._clock.sleep_ms(backoff.next_ms())
             else:
                 backoff.reset()
@@ -206,7 +197,3 @@ class LedPartition:
 
 def _is_idle(task: asyncio.Task[Any] | None) -> bool:
     return task is None or task.done()
-
-
-def _unknown_age(error: OSError) -> LogClusterError:
-    return OffsetNotAvailable(f"cannot read the modification time of {error.filename}: {error.strerror}")

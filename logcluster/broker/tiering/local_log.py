@@ -1,7 +1,4 @@
-"""Decides which local segments of a tiered partition are uploaded next, and which may leave the disk.
-
-Every function raises `OSError` if the disk cannot tell the age of a segment.
-"""
+"""Decides which local segments of a tiered partition are uploaded next, and which may leave the disk."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ from typing import NamedTuple
 
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.sizes import bytes_from
-from logcluster.storage.log_retention import count_deletable, retained_since_ms
+from logcluster.storage.log_retention import count_deletable, stored_ms
 from logcluster.storage.segment_set import segment_for
 
 
@@ -44,7 +41,8 @@ def next_upload(replica: Replica, offset: int, *, now_ms: int, may_take_active: 
     # ablation tiering-stable-offset: segment.next_offset > replica.high_watermark or not segment.size_bytes
     if segment.next_offset > replica.last_stable_offset or not segment.size_bytes:
         return None
-    age_timestamp_ms, retention_ms = retained_since_ms(rest, now_ms), replica.config.local_retention_ms
+    age_timestamp_ms = stored_ms(segment, replica.log.append_times, now_ms)
+    retention_ms = replica.config.local_retention_ms
     is_expired = retention_ms is not None and age_timestamp_ms < now_ms - retention_ms
     if len(rest) == 1 and not (may_take_active and is_expired):
         return None
@@ -65,6 +63,7 @@ def expired_offset(
     segments = replica.log.files.segments.segments
     count = count_deletable(
         segments,
+        replica.log.append_times,
         now_ms=now_ms,
         high_watermark=min(end_offset, replica.last_stable_offset),
         log_start_offset=replica.log.log_start_offset,

@@ -263,14 +263,14 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             name="queue.message.ttl.ms",
             default="-1",
             parse=integer(-1, INT64_MAX),
-            description="A record expires in the queue.group queue this long after its timestamp, in milliseconds. "
+            description="A record expires in the queue.group queue this long after it was stored, in milliseconds. "
             "-1 means no limit.",
         ),
         ConfigKey(
             name=TTL_START_KEY,
             default="0",
             parse=integer(0, INT64_MAX),
-            description="In the queue.group queue, the time to live of a record with an earlier timestamp starts at "
+            description="In the queue.group queue, the time to live of an earlier record starts at "
             "this time, in milliseconds since 1970. A restore sets it.",
         ),
         ConfigKey(
@@ -313,7 +313,8 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             name="retention.ms",
             default=str(7 * DAY_MS),
             parse=integer(-1, INT64_MAX),
-            description="Segments older than this are deleted, in milliseconds. -1 means no limit.",
+            description="Records are kept for at least this long after they were stored, whatever their timestamps, "
+            "in milliseconds. -1 means no limit.",
         ),
         ConfigKey(
             name="segment.bytes",
@@ -325,8 +326,8 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             name="segment.ms",
             default=str(7 * DAY_MS),
             parse=integer(1, INT64_MAX),
-            description="A new log segment is started when the first record of the current one is older than this, "
-            "in milliseconds.",
+            description="A new log segment is started when the first record of the current one was stored longer ago "
+            "than this, in milliseconds.",
         ),
         ConfigKey(
             name=HANDOVER_KEY,

@@ -28,7 +28,7 @@ class Extent(NamedTuple):
     Attributes:
         name: within the partition's folder.
         size_bytes: of the batches.
-        age_timestamp_ms: the time by which retention judges it. Unlike `max_timestamp_ms`, it is always plausible.
+        age_timestamp_ms: when its newest record was stored. Releases before 0.15.0 wrote a record's timestamp.
         index_position, index_size_bytes, index_checksum: of a segment's block index; 0 for a page.
     """
 

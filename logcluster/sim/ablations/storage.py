@@ -55,11 +55,11 @@ ABLATIONS: Final = (
         profile="full-disks",
     ),
     Ablation(
-        name="retention-by-last-write",
-        safeguard="a segment with an implausible largest timestamp ages from its last write",
+        name="retention-by-append-time",
+        safeguard="a segment ages from the time at which the cluster stored it, not from its timestamps",
         promise="P8",
         source="Redpanda #9820; KAFKA-6482 and KIP-937",
-        expected=frozenset({"retention-stopped"}),
+        expected=frozenset({"retention-stopped", "expired-early"}),
         dormant=(
             "few runs put a wrong timestamp on records that expire within the run; the scenario `clock-ahead` forces it"
         ),

@@ -47,7 +47,7 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         "restart-lost-records": "a restart recovers every committed batch that was on disk",
         # deletions
         "deleted-by-follower": "a follower's log start offset never exceeds the highest one of any leader",
-        "expired-early": "with at most one wrong clock, retention deletes only records that have expired by true time",
+        "expired-early": "with at most one wrong clock, a record stays for retention.ms of true time after its append",
         # moves
         "move-below-min-isr": "removing replicas never lowers the ISR below min.insync.replicas",
         "replica-deleted-early": "a broker deletes a replica's log only after its removal is committed",

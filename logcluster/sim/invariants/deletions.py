@@ -1,4 +1,4 @@
-"""Checks who moves the start of a log, and that retention deletes nothing early by the true time (P11).
+"""Checks who moves the start of a log, and that retention deletes nothing early, by the true time of its append (P11).
 
 Tiered partitions have their own invariants, and compaction may move the start of any replica.
 """
@@ -13,9 +13,7 @@ from unittest.mock import patch
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.record.timestamps import is_plausible
 from logcluster.runtime.build import PURE, running_build
-from logcluster.sim.clock import EPOCH_MS
 from logcluster.sim.invariants.context import Context, Seen, Watch
 from logcluster.sim.invariants.view import PartitionKey
 
@@ -60,6 +58,8 @@ class Deletions:
         """Judge the start of a log. One that is new here may have been decided by a process that then crashed."""
         history, replica = seen.copy.history, partition.replica
         key, start_offset = history.key, partition.log.log_start_offset
+        if partition.leader is not None:
+            history.note_append(partition.leader.leader_epoch, partition.log.log_end_offset, self._context.world.now_ms)
         if replica.is_tiered or history.is_compacted or history.is_tainted:
             self._exempt.add(key)
         decided_offset = self._decided.get(key, 0)
@@ -86,13 +86,10 @@ class Deletions:
         return len(machines) >= MACHINES_MIN and wrong_count <= 1
 
     def _check_ages(self, watch: Watch, seen: Seen, deleted: range, config: TopicConfig) -> None:
-        history, now_ms = seen.copy.history, EPOCH_MS + self._context.world.now_ms
-        times_ms = [batch.max_timestamp_ms for offset, batch in history.batches.items() if offset in deleted]
-        if config.retention_bytes is not None or not times_ms:
+        history = seen.copy.history
+        if config.retention_bytes is not None or (appended_ms := history.last_append_ms(deleted)) is None:
             return
-        if not all(is_plausible(one, now_ms) for one in times_ms):
-            return
-        age_ms = now_ms - max(times_ms)
+        age_ms = self._context.world.now_ms - appended_ms
         if config.retention_ms is None or age_ms + CLOCK_ERROR_MS < config.retention_ms:
             self._context.report(
                 "expired-early",

@@ -30,7 +30,6 @@ class CommittedBatch(NamedTuple):
     next_offset: int
     leader_epoch: int
     crc: int
-    max_timestamp_ms: int = -1
 
     def is_same(self, header: BatchHeader, *, is_compacted: bool = False) -> bool:
         """Whether a stored batch with the same base offset is this one; compaction may have taken records from it."""
@@ -54,7 +53,7 @@ class Mismatch(NamedTuple):
         there = f"[{found.base_offset}, {found.next_offset}) epoch {found.leader_epoch} crc {found.crc:08x}"
         if self.committed is None:
             return f"has {there}, where no committed batch starts"
-        next_offset, leader_epoch, crc, _ = self.committed
+        next_offset, leader_epoch, crc = self.committed
         return (
             f"has {there}, but the committed batch is [{self.offset}, {next_offset}) epoch {leader_epoch} crc {crc:08x}"
         )
@@ -64,6 +63,7 @@ class PartitionHistory:
     """All records of one partition that any leader has exposed."""
 
     __slots__ = (
+        "appends_by_epoch",
         "batches",
         "end_offset",
         "exposed_by_epoch",
@@ -82,6 +82,8 @@ class PartitionHistory:
         self.key = key
         self.name = name
         self.batches: dict[int, CommittedBatch] = {}
+        self.appends_by_epoch: dict[int, list[tuple[int, float]]] = {}
+        """The log ends of each leader, with the true time at which it reached them."""
         self.end_offset = 0
         """Everything below was once below a leader's high watermark."""
         self.exposed_by_epoch: dict[int, int] = {}
@@ -98,6 +100,20 @@ class PartitionHistory:
         self.was_async = False
         """Whether a replica ever counted its page cache as held: then only page caches are compared."""
         self.on_commit: CommitListener | None = None
+
+    def note_append(self, leader_epoch: int, log_end_offset: int, now_ms: float) -> None:
+        """A leader's log has this end now."""
+        appends = self.appends_by_epoch.setdefault(leader_epoch, [])
+        if not appends or appends[-1][0] < log_end_offset:
+            appends.append((log_end_offset, now_ms))
+
+    def last_append_ms(self, offsets: range) -> float | None:
+        """When the last committed batch among these offsets was appended; None if no such append was seen."""
+        batch = next((self.batches[offset] for offset in reversed(self.batches) if offset in offsets), None)
+        if batch is None or batch.next_offset > offsets.stop:
+            return None
+        appends = self.appends_by_epoch.get(batch.leader_epoch, ())
+        return next((time_ms for end_offset, time_ms in appends if end_offset >= batch.next_offset), None)
 
     def exposed_before(self, leader_epoch: int) -> int:
         """The highest offset exposed in earlier leader epochs."""
@@ -347,9 +363,7 @@ class Copy:
                 return False
             if header.next_offset <= history.end_offset:
                 continue
-            history.batches[header.base_offset] = CommittedBatch(
-                header.next_offset, header.leader_epoch, header.crc, header.max_timestamp_ms
-            )
+            history.batches[header.base_offset] = CommittedBatch(header.next_offset, header.leader_epoch, header.crc)
             history.end_offset = self.matched_to = header.next_offset
             if history.on_commit is not None:
                 history.on_commit(history, walk.bytes_of_last())

@@ -24,7 +24,6 @@ from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
 from logcluster.record.batch import check_crc
 from logcluster.record.control import ControlType, read_marker
 from logcluster.record.header import iterate_headers
-from logcluster.sim.clock import EPOCH_MS
 from logcluster.sim.invariants.context import Context
 from logcluster.sim.invariants.view import NodeView, PartitionKey
 from logcluster.sim.tiering.store import Bucket
@@ -198,10 +197,10 @@ class RemoteLogs:
             self.report("remote-record-lost", tracked, f"the start went to {start_offset}, beyond {allowed_offset}")
         if tracked.retention_ms is None or tracked.has_size_limit or not self.has_right_clocks:
             return
-        newest_ms = EPOCH_MS + self._context.world.now_ms - tracked.retention_ms
-        for segment in _segments(tracked.listed):
-            if allowed_offset < segment.next_offset <= start_offset and segment.age_timestamp_ms > newest_ms:
-                self.report("remote-record-lost", tracked, f"retention deleted {segment} too early")
+        history = self._context.histories.get(tracked.key)
+        appended_ms = None if history is None else history.last_append_ms(range(allowed_offset, start_offset))
+        if appended_ms is not None and appended_ms + tracked.retention_ms > self._context.world.now_ms:
+            self.report("remote-record-lost", tracked, f"retention deleted the records below {start_offset} too early")
 
     def _check_manifest(self, tracked: Tracked) -> None:
         remote, known = tracked.remote, tracked.listed

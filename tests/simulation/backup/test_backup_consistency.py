@@ -142,8 +142,10 @@ async def check_continuation(world, client, taken):
     rejected = Counter(filter(is_rejected, jobs))
     assert await values(client, LETTERS) == rejected, "dead letters are lost or doubled"
     assert jobs.keys() - rejected.keys() <= (await values(client, "done")).keys(), "the queue ran ahead of the output"
-    later = await values(client, "later")
-    later.update([listing.value async for listing in client.admin.schedules.list("later")])
+    pending = None
+    while pending != (pending := [listing.value async for listing in client.admin.schedules.list("later")]):
+        later = await values(client, "later")  # again if a record was delivered between the two reads
+    later.update(pending)
     assert taken.acknowledged["later"] <= later.keys(), "schedules are lost"
     assert set(later.values()) == {1}, "schedules are doubled"
 

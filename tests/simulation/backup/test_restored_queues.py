@@ -119,11 +119,10 @@ def test_the_time_to_live_of_every_unfinished_message_starts_again(old_backup):
     CloudCluster(brokers=1).run(target)
 
 
-def test_a_restore_names_the_queues_whose_messages_it_lets_expire(old_backup):
+def test_a_restore_can_keep_the_expiry_times_in_the_messages(old_backup):
     async def target(world, client):
         await world.sleep_ms(2 * TTL_MS)
-        (warning,) = (await restore_backup(client, old_backup, config={TTL_START_KEY: 0})).warnings
-        assert "expire at once: amqp.own;" in warning
+        await restore_backup(client, old_backup, config={TTL_START_KEY: 0})
         async with client.queue("amqp.own", group="amqp.own") as queue:
             assert not await queue.read(2, timeout_ms=1_500)
 

@@ -8,21 +8,11 @@ from logcluster.model.errors import InvalidTimestamp
 from logcluster.record.batch import decode_records, read_header, validate_batch, validate_records
 from logcluster.record.compression import Compression
 from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch
-from logcluster.record.timestamps import check_times, correct_newest, is_plausible
+from logcluster.record.timestamps import check_times, correct_newest
 
 NOW_MS = 1_790_000_000_000
 HOUR_MS = 3_600_000
 NO_LIMIT = 2**63 - 1
-
-
-@pytest.mark.parametrize("timestamp_ms", [NOW_MS, NOW_MS - 1, 946_684_800_000])
-def test_times_up_to_now_are_plausible(timestamp_ms: int) -> None:
-    assert is_plausible(timestamp_ms, NOW_MS)
-
-
-@pytest.mark.parametrize("timestamp_ms", [-1, 0, NOW_MS // 1000, NOW_MS + 1, NOW_MS * 1000, NOW_MS * 10**6, 2**63 - 1])
-def test_missing_future_and_wrongly_scaled_times_are_not(timestamp_ms: int) -> None:
-    assert not is_plausible(timestamp_ms, NOW_MS)
 
 
 def check(oldest_ms: int, newest_ms: int, *, before_max_ms: int = NO_LIMIT, after_max_ms: int = NO_LIMIT) -> None:

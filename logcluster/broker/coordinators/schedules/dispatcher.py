@@ -415,11 +415,7 @@ class ScheduleDispatcher(Listener):
 
     async def _send(self, topic: TopicImage, partition: int, flight: Flight, contents: list[bytes]) -> None:
         failpoint("schedules.flight.committed")
-        # The wait for a full or unavailable topic must not count against its retention or time to live.
-        now_ms = stamp_ms(self._clock)
-        batch = pack(
-            flight, contents, now_ms if now_ms - flight.timestamp_ms > LATE_MS else flight.timestamp_ms, topic.settings
-        )
+        batch = pack(flight, contents, max(flight.timestamp_ms, stamp_ms(self._clock)), topic.settings)
         await self._sender.send(topic.name, topic.topic_id, partition, batch, timeout_ms=SEND_TIMEOUT_MS)
         failpoint("schedules.flight.sent")
         self.delivered_count += len(flight.keys)

@@ -13,8 +13,8 @@ ITEM = pb.PartitionSettlements(topic=TOPIC, partition=0)
 POLICY = {"priority_max": 5, "in_flight_count_max": 10, "redelivery": "plain", "expired_action": "drop"}
 
 
-def publish(bench, value, priority, *, age_ms=0):
-    batch = build_batch([(bench.clock.now_ms() - age_ms, None, value, [priority_header(priority)])])
+def publish(bench, value, priority):
+    batch = build_batch([(bench.clock.now_ms(), None, value, [priority_header(priority)])])
     bench.partition.require_leader().append(batch, next(iterate_headers(batch))[1], acks_all=True)
     bench.roles.commit()
 
@@ -58,7 +58,8 @@ async def test_a_changed_time_to_live_of_the_topic_applies_to_scanned_records():
     async with QueueBroker(**POLICY) as bench:
         for _ in range(2_000):
             publish(bench, b"low", 0)
-        publish(bench, b"old", 2, age_ms=120_000)
+        publish(bench, b"old", 2)
+        await bench.pass_time(120_000)
         publish(bench, b"fresh", 1)
         await bench.join()
         overrides = {"flush.mode": "async", "queue.group": "g", "queue.message.ttl.ms": "60000"}

@@ -469,7 +469,8 @@ async def test_an_expired_backlog_is_neither_counted_nor_delivered_nor_cached():
     async with QueueBroker(in_flight_count_max=10, expired_action="drop") as bench:
         configure(bench, 1_000)
         for _ in range(30):
-            publish(bench, *[b"old"] * 100, age_ms=2_000)
+            publish(bench, *[b"old"] * 100)
+        await bench.pass_time(2_000)
         publish(bench, b"new")
         assert await bench.queues.counts("g", ITEM) == (1, 0)
         await bench.join()
@@ -484,18 +485,13 @@ async def test_the_earlier_of_both_times_applies_to_each_record_of_the_named_que
     async with QueueBroker(expired_action="drop") as bench:
         configure(bench, ttl_ms, group)
         now_ms = bench.clock.now_ms()
-        append(
-            bench,
-            [
-                (now_ms, None, b"stays", []),
-                (now_ms - 4_000, None, b"older", []),
-                (now_ms - 4_000, None, b"own is later", [expiry_header(now_ms + DAY_MS)]),
-                (now_ms, None, b"own is earlier", [expiry_header(now_ms + 500)]),
-            ],
-        )
+        append(bench, [(now_ms, None, b"older", []), (now_ms, None, b"own is later", [expiry_header(now_ms + DAY_MS)])])
+        await bench.pass_time(4_000)
+        now_ms = bench.clock.now_ms()
+        append(bench, [(now_ms, None, b"stays", []), (now_ms, None, b"own is earlier", [expiry_header(now_ms + 500)])])
         await bench.pass_time(2_000)
         await bench.join()
-        assert await bench.values() == [b"stays", b"older", b"own is later"][:left]
+        assert await bench.values() == [b"older", b"own is later", b"stays"][-left:]
 
 
 @pytest.mark.parametrize(("before", "after", "left"), [(-1, 5_000, 0), (5_000, -1, 2), (5_000, DAY_MS, 2)])

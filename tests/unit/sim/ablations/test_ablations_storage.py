@@ -23,6 +23,7 @@ from support.sim.ablations_support import (
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import MetadataRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord
+from logcluster.core.replication.append_times import AppendTimes
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import CorruptLog, CorruptMessage, DiskFull, LeaderNotAvailable
 from logcluster.model.ids import TopicId, TopicPartition
@@ -178,11 +179,12 @@ async def test_deletion_by_tombstone() -> None:
 
 
 def test_retention_below_high_watermark() -> None:
-    segment = SimpleNamespace(next_offset=10, size_bytes=100, max_timestamp_ms=500)
+    segment = SimpleNamespace(base_offset=0, next_offset=10, size_bytes=100)
 
     def is_kept() -> bool:
         count = count_deletable(
             cast("Any", [segment]),
+            AppendTimes([10, 500, 500]),
             now_ms=1000,
             high_watermark=9,
             log_start_offset=0,
@@ -194,12 +196,13 @@ def test_retention_below_high_watermark() -> None:
     proves("retention-below-high-watermark", is_kept)
 
 
-def test_retention_by_last_write() -> None:
-    segment = SimpleNamespace(next_offset=10, size_bytes=100, max_timestamp_ms=10**9, last_write_ms=500)
+def test_retention_by_append_time() -> None:
+    segment = SimpleNamespace(base_offset=0, next_offset=10, size_bytes=100, max_timestamp_ms=10**9)
 
     def is_kept() -> bool:
         count = count_deletable(
             cast("Any", [segment]),
+            AppendTimes([10, 500, 500]),
             now_ms=1000,
             high_watermark=10,
             log_start_offset=0,
@@ -208,7 +211,7 @@ def test_retention_by_last_write() -> None:
         )
         return count == 1
 
-    proves("retention-by-last-write", is_kept)
+    proves("retention-by-append-time", is_kept)
 
 
 def test_reserve_for_others() -> None:

@@ -122,6 +122,7 @@ class PartitionSubscribe(_message.Message):
     LAST_EPOCH_FIELD_NUMBER: _builtins.int
     LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
     REPORTED_OFFSET_FIELD_NUMBER: _builtins.int
+    APPEND_TIMES_END_FIELD_NUMBER: _builtins.int
     handle: _builtins.int
     """Chosen by the follower and never reused on this stream."""
     topic_id: _builtins.bytes
@@ -134,6 +135,8 @@ class PartitionSubscribe(_message.Message):
     log_start_offset: _builtins.int
     reported_offset: _builtins.int
     """As in ProgressReport."""
+    append_times_end: _builtins.int
+    """The follower knows the append times below this offset. Absent from 0.14.0, which keeps none."""
     def __init__(
         self,
         *,
@@ -145,13 +148,19 @@ class PartitionSubscribe(_message.Message):
         last_epoch: _builtins.int | None = ...,
         log_start_offset: _builtins.int = ...,
         reported_offset: _builtins.int = ...,
+        append_times_end: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_last_epoch", b"_last_epoch", "last_epoch", b"last_epoch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_append_times_end", b"_append_times_end", "_last_epoch", b"_last_epoch", "append_times_end", b"append_times_end", "last_epoch", b"last_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_epoch", b"_last_epoch", "fetch_offset", b"fetch_offset", "handle", b"handle", "last_epoch", b"last_epoch", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "reported_offset", b"reported_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_append_times_end", b"_append_times_end", "_last_epoch", b"_last_epoch", "append_times_end", b"append_times_end", "fetch_offset", b"fetch_offset", "handle", b"handle", "last_epoch", b"last_epoch", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "reported_offset", b"reported_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__append_times_end: _TypeAlias = _typing.Literal["append_times_end"]  # noqa: Y015
+    _WhichOneofArgType__append_times_end: _TypeAlias = _typing.Literal["_append_times_end", b"_append_times_end"]  # noqa: Y015
     _WhichOneofReturnType__last_epoch: _TypeAlias = _typing.Literal["last_epoch"]  # noqa: Y015
     _WhichOneofArgType__last_epoch: _TypeAlias = _typing.Literal["_last_epoch", b"_last_epoch"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__append_times_end) -> _WhichOneofReturnType__append_times_end | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__last_epoch) -> _WhichOneofReturnType__last_epoch | None: ...
 
 Global___PartitionSubscribe: _TypeAlias = PartitionSubscribe  # noqa: Y015
@@ -196,26 +205,62 @@ class ReplicateResponse(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     BROKER_EPOCH_FIELD_NUMBER: _builtins.int
     READS_FIXED_FIELDS_FIELD_NUMBER: _builtins.int
+    APPEND_TIMES_FIELD_NUMBER: _builtins.int
     broker_epoch: _builtins.int
     """The leader's broker epoch, in the first message."""
     reads_fixed_fields: _builtins.bool
     """In the first message; see ReplicaHello."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionData]: ...
+    @_builtins.property
+    def append_times(self) -> _containers.RepeatedCompositeFieldContainer[Global___AppendTimes]: ...
     def __init__(
         self,
         *,
         partitions: _abc.Iterable[Global___PartitionData] | None = ...,
         broker_epoch: _builtins.int = ...,
         reads_fixed_fields: _builtins.bool = ...,
+        append_times: _abc.Iterable[Global___AppendTimes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "partitions", b"partitions", "reads_fixed_fields", b"reads_fixed_fields"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["append_times", b"append_times", "broker_epoch", b"broker_epoch", "partitions", b"partitions", "reads_fixed_fields", b"reads_fixed_fields"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicateResponse: _TypeAlias = ReplicateResponse  # noqa: Y015
+
+@_typing.final
+class AppendTimes(_message.Message):
+    """When the cluster stored the records from start_offset to the leader's log end. It precedes
+    records that are not new, so that a copy keeps their age.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HANDLE_FIELD_NUMBER: _builtins.int
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    PERIODS_FIELD_NUMBER: _builtins.int
+    handle: _builtins.int
+    start_offset: _builtins.int
+    @_builtins.property
+    def periods(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The end offset, the first time and the last time of each period."""
+
+    def __init__(
+        self,
+        *,
+        handle: _builtins.int = ...,
+        start_offset: _builtins.int = ...,
+        periods: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["handle", b"handle", "periods", b"periods", "start_offset", b"start_offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AppendTimes: _TypeAlias = AppendTimes  # noqa: Y015
 
 @_typing.final
 class PartitionData(_message.Message):
