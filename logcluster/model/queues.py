@@ -173,6 +173,8 @@ class QueueProgress:
         lease_key: the secret that signs receipts; empty if there has been no lease.
         message_ttl_ms: the topic's time to live on which the stored expiry times are based; 0 if there is none or it
             is unknown, and -1 while they are being changed.
+        is_ordered: the latest workers received the records in the order of their keys.
+        is_restored: the queue has been restored, and its length limit has not been applied since.
     """
 
     start_offset: int
@@ -188,6 +190,8 @@ class QueueProgress:
     leases: bytes = b""
     lease_key: bytes = field(default=b"", repr=False)
     message_ttl_ms: int = 0
+    is_ordered: bool = False
+    is_restored: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

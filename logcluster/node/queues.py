@@ -6,10 +6,12 @@ from functools import partial
 
 from logcluster.api.queue_service import QueueServicer
 from logcluster.api.queue_state_service import QueueStateServicer
+from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
 from logcluster.broker.coordinators.queues.host import LocalQueueStates
 from logcluster.broker.coordinators.queues.state_client import QueueStates
 from logcluster.broker.coordinators.queues.stored_queues import StoredQueues
+from logcluster.broker.queues.added_partitions import KeyOrderCheck
 from logcluster.broker.queues.all_queues import AllQueues
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.host import LocalQueues
@@ -95,6 +97,9 @@ class Queues(Component):
         )
         context.replicas.hosted.on_leadership = self.supervisors.on_leadership
         self.everywhere = AllQueues(context.channels, image=context.image, pauses=context.lifecycle.pauses)
+        ends = EndOffsets(context.replicas, context.channels, context.image)
+        key_order = KeyOrderCheck(self.host.environment, self.everywhere, ends, context.access)
+        context.admin.partition_checks.append(key_order.check)
         self._scope = TaskScope("queues", on_fault=context.on_fault)
         guard = RetentionGuard(self.host, has_queues=self._has_queues, clock=clock, scope=self._scope)
         guard.on_release = context.replicas.watch_retention(guard.release)

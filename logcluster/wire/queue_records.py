@@ -110,6 +110,8 @@ def progress_to_message(progress: QueueProgress) -> pb.QueueProgressValue:
         leases=progress.leases,
         lease_key=progress.lease_key,
         message_ttl_ms=progress.message_ttl_ms,
+        is_ordered=progress.is_ordered,
+        is_restored=progress.is_restored,
         dead_letters=None
         if letters is None
         else pb.DeadLetterBatch(
@@ -144,6 +146,8 @@ def progress_from_message(message: pb.QueueProgressValue) -> QueueProgress:
         leases=message.leases,
         lease_key=message.lease_key,
         message_ttl_ms=message.message_ttl_ms,
+        is_ordered=message.is_ordered,
+        is_restored=message.is_restored,
         dead_letters=None
         if letters is None
         else DeadLetterBatch(

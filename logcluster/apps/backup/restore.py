@@ -28,7 +28,6 @@ from logcluster.apps.backup.selection import (
     topic_names,
 )
 from logcluster.apps.backup.state import StateRestore, dead_letter_topics, mqtt, sections
-from logcluster.apps.backup.state.backlogs import read_backlogs
 from logcluster.apps.backup.state.cloud_queues import read_cloud_queues, restore_cloud_queues
 from logcluster.apps.backup.state.definitions import (
     as_plain_topic,
@@ -42,8 +41,6 @@ from logcluster.apps.backup.upkeep import Verifier
 from logcluster.apps.routing.entries import with_topics
 from logcluster.client.admin.config_values import config_text
 from logcluster.client.client import Client
-from logcluster.core.coordinators.queues.queue_state import queue_of
-from logcluster.core.metadata.topic_config import QUEUE_GROUP_KEY
 from logcluster.model.errors import BackupDamaged, BackupRefused, InvalidRequest, LogClusterError
 from logcluster.model.routing.entries import Definitions
 from logcluster.model.routing.holding import (
@@ -218,7 +215,6 @@ class _Restore:
             await self._verify(targets, state)
             if rewind is not None:
                 self._warnings += await rewind.plan(targets.topics, self._late, names)
-            await self._warn_of_overflow(targets)
         counts = {} if self._is_dry_run else await self._write(targets, state, definitions, cloud_queues, config)
         return RestoreResult(
             backup=facts,
@@ -275,31 +271,6 @@ class _Restore:
             self._warnings.append(f"backup {baseline.facts.backup_id} is damaged and was not used: {problems[0]}")
             baseline = None
         return Rewind(self._archive, self._manifest, baseline, self._until_ms, all_groups=self._rewinds_all)
-
-    async def _warn_of_overflow(self, targets: Targets) -> None:
-        """Messages that consumers held did not count against a length limit, but they are ready again now."""
-        by_id, overfull = {target.source.topic_id: target for target in targets.topics}, []
-        async for backlog in read_backlogs(self._read_section):
-            group, topic_id, index = queue_of(backlog.queue)
-            if (target := by_id.get(topic_id)) is None:
-                continue
-            config = targets.settings(target)
-            drops_head = (
-                config.get(QUEUE_GROUP_KEY) == group and config.get("queue.overflow", "drop-head") == "drop-head"
-            )
-            if drops_head and (limit := config.get("queue.length.max", "")).isdigit():
-                stored, late = target.source.partitions[index], self._late.get((target.name, index))
-                end_offset, ahead = (late or stored).end_offset, backlog.progress.taken_ahead
-                count = end_offset - stored.start_offset - backlog.finished_count(stored.start_offset, end_offset)
-                count += (late.letter_count if late else 0) - (ahead.record_count if ahead else 0)
-                if count > int(limit):
-                    overfull.append(f"{target.name}-{index} ({count - int(limit)})")
-        if overfull:
-            self._warnings.append(
-                "with the messages that are delivered again, these queues may exceed their length limit, and drop or "
-                f"dead-letter their oldest ones: {listed(sorted(overfull))}; to read them, restore a copy with "
-                "`--topic NAME=NEW_NAME -c queue.overflow=reject-publish`"
-            )
 
     def _mqtt_sections(self, targets: Targets, *, is_whole_cluster: bool) -> list[str]:
         found = [name for name in mqtt.TOPICS if name in self._manifest.sections]

@@ -118,6 +118,7 @@ class Rewind:
                     start_offset=max(stored.start_offset, min(floor, backlog.first_offset)),
                     first_partition_count=progress.first_partition_count,
                     reserved_offset=max(progress.reserved_offset, progress.start_offset),
+                    is_ordered=progress.is_ordered,
                 )
             else:
                 ahead.add(repr(group))

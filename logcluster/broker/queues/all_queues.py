@@ -32,11 +32,12 @@ class QueuedPartition(NamedTuple):
     """A group's queue in one partition.
 
     Attributes:
-        depth: the number of unfinished records.
+        depth: the number of unfinished records below `end_offset`.
     """
 
     start_offset: int
     depth: int
+    end_offset: int = 0
 
 
 class Worker(NamedTuple):
@@ -119,7 +120,7 @@ class AllQueues:
                 facts.partitions[TopicPartition(item.topic, item.partition)] = (
                     error_from_detail(item.error)
                     if item.HasField("error")
-                    else QueuedPartition(item.start_offset, item.depth)
+                    else QueuedPartition(item.start_offset, item.depth, item.end_offset)
                 )
             for session in answer.sessions:
                 workers[session.session_id] = Worker(session.session_id, session.client_id, session.host)

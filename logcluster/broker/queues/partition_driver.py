@@ -184,8 +184,11 @@ class QueuePartitionDriver:
             counts=environment.counts.of(self.name.group, self.topic),
             first_partition_count=beginning.first_partition_count,
             started_ms=beginning.started_ms,
+            was_ordered=beginning.was_ordered,
         )
         self._charge(core)
+        if not replica.config.has_queue_limit:
+            core.end_restore()
         self._expiry.resume(core)
         core.set_gap(self._expiry.gap)
         self.reader.core, self.reader.charge = core, self._charge

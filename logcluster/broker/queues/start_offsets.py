@@ -30,19 +30,22 @@ class Beginning(NamedTuple):
     """The log's first offset applies if it is higher."""
     first_partition_count: int = 0
     started_ms: int = 0
+    was_ordered: bool = False
 
 
 async def beginning_of(
     stored: StoredQueue, queue: QueuePartitionKey, policy: QueuePolicy, leadership: Leadership, environment: Environment
 ) -> Beginning:
-    """Decide how a queue begins. One with progress keeps its partition count and time, also through a reset.
+    """Decide how a queue begins. One with progress keeps its partition count, time and order, also through a reset.
 
     Raises:
         LogClusterError: the log, or the state of the other partitions, cannot be read now.
     Cancellation: atomic.
     """
     if stored.progress is not None:
-        return Beginning(0, stored.progress.first_partition_count, stored.progress.started_ms)
+        return Beginning(
+            0, stored.progress.first_partition_count, stored.progress.started_ms, stored.progress.is_ordered
+        )
     topic = environment.image().topics.get(queue.topic_id)
     count = max(queue.partition + 1, 0 if topic is None else len(topic.partitions))
     if policy.start == "earliest":

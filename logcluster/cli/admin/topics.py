@@ -173,7 +173,8 @@ async def alter(
 ) -> None:
     """Change a topic's settings, replicas or partition count.
 
-    Adding partitions changes which partition a key maps to.
+    Adding partitions changes which partition a key maps to. It is refused while a queue that is ordered by key has
+    unfinished records.
 
     A new replication factor starts a move for each partition; see `logcluster partition moves`. New replicas are
     spread over racks, machines and brokers. Leaders and in-sync replicas are the last to be removed.

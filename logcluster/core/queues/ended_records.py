@@ -11,7 +11,7 @@ from logcluster.core.queues.archiving import Archiver
 from logcluster.core.queues.backlog import Backlog
 from logcluster.core.queues.counts import QueueCounts
 from logcluster.core.queues.delivery_states import DeliveryHistory
-from logcluster.core.queues.retry import action_after
+from logcluster.core.queues.retry import EndAction, action_after
 from logcluster.core.queues.routes import Routes
 from logcluster.model.queues import EndReason, QueuePolicy
 
@@ -29,9 +29,11 @@ class EndedRecords:
 
     Attributes:
         maybe_routed: the unfinished records whose letters a former leader or a failed attempt may have stored.
+        restored_offset: records below it are not dropped by a length limit, but dead-lettered. Those that consumers
+            held did not count against the limit before the restore.
     """
 
-    __slots__ = ("_archiver", "_backlog", "_counts", "_locks", "_policy", "maybe_routed")
+    __slots__ = ("_archiver", "_backlog", "_counts", "_locks", "_policy", "maybe_routed", "restored_offset")
 
     def __init__(
         self,
@@ -41,7 +43,9 @@ class EndedRecords:
         *,
         counts: QueueCounts,
         policy: QueuePolicy,
+        restored_offset: int = 0,
     ) -> None:
+        self.restored_offset = restored_offset
         self._backlog = backlog
         self._locks = locks
         self._archiver = archiver
@@ -60,7 +64,7 @@ class EndedRecords:
                 continue
             if archiver.is_copied(history.offset):
                 archiver.add(history.offset, "dead-letter")
-            elif history.offset not in archiver.routing or action_after(policy, history.end_reason) != "route":
+            elif history.offset not in archiver.routing or self._action_for(history) != "route":
                 archiver.remove(history.offset)
                 self._dispose(history)
         self._backlog.resume_plain()
@@ -69,8 +73,7 @@ class EndedRecords:
     def drops_batch(self) -> bool:
         """Whether the current policy would drop every record in the batch of dead letters."""
         kept = self._backlog.delivery_states.kept
-        reasons = [kept[offset].end_reason for offset in self._archiver.copied]
-        return all(reason is not None and action_after(self._policy, reason) == "drop" for reason in reasons)
+        return all(self._action_for(kept[offset]) == "drop" for offset in self._archiver.copied)
 
     def cancel_batch(self) -> None:
         """Give up a batch of dead letters that cannot arrive, and apply the current policy to its records."""
@@ -83,9 +86,14 @@ class EndedRecords:
         self._backlog.delivery_states.change(history)
         self._dispose(history)
 
-    def _dispose(self, history: DeliveryHistory) -> None:
+    def _action_for(self, history: DeliveryHistory) -> EndAction:
         assert history.end_reason is not None
         action = action_after(self._policy, history.end_reason)
+        is_spared = history.end_reason == "overflow" and history.offset < self.restored_offset
+        return "dead-letter" if is_spared and action == "drop" else action
+
+    def _dispose(self, history: DeliveryHistory) -> None:
+        action = self._action_for(history)
         if history.end_reason == "failed" and self._policy.returns_failed:
             self._put_back(history)
             self._backlog.set_expiries([(history.offset, history.expires_at_ms)])  # it may have passed meanwhile

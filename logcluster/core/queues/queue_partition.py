@@ -69,7 +69,7 @@ class QueuePartitionState:
         now_ms: the current time. Nothing is delivered until the previous number of sessions is back, or for one second.
         wall_ms: the wall-clock time, from which the rest of each stored lease is measured.
         counts: the counters to update.
-        first_partition_count, started_ms: see `QueueProgress`. They are used only if no state was written.
+        first_partition_count, started_ms, was_ordered: see `QueueProgress`. They are used only if no state was written.
 
     Attributes:
         end_offset: the end of the readable log. The caller keeps it up to date.
@@ -97,10 +97,14 @@ class QueuePartitionState:
         counts: QueueCounts | None = None,
         first_partition_count: int = 0,
         started_ms: int = 0,
+        was_ordered: bool = False,
     ) -> None:
         self._counts = counts or QueueCounts()
         progress = stored.progress or QueueProgress(
-            start_offset=start_offset, first_partition_count=first_partition_count, started_ms=started_ms
+            start_offset=start_offset,
+            first_partition_count=first_partition_count,
+            started_ms=started_ms,
+            is_ordered=was_ordered,
         )
         self._first_partition_count = progress.first_partition_count
         self._started_ms = progress.started_ms
@@ -130,13 +134,16 @@ class QueuePartitionState:
         self._refused_unread: dict[int, int] = {}
         """Deliveries of a former leader that were released or rejected before this one read the record, by offset."""
         self._is_initialized = stored.progress is not None
-        self._is_changed = not self._is_initialized
+        self._is_ordered = progress.is_ordered or order == "key"
+        """It outlasts the workers, whose queue may be loaded without any order."""
+        self._is_changed = not self._is_initialized or self._is_ordered != progress.is_ordered
         self._change = 0
         self._is_writing = False
         self.written_change = 0
         self.end_offset = end_offset
         parts = self._backlog, self._locks, self._archiver
-        self.ended = EndedRecords(*parts, counts=self._counts, policy=policy)
+        restored_offset = end_offset if progress.is_restored else 0
+        self.ended = EndedRecords(*parts, counts=self._counts, policy=policy, restored_offset=restored_offset)
         self.waiting = WaitingRecords(*parts, ended=self.ended, transactions=self.transactions, counts=self._counts)
         self.letters = DeadLetters(self._backlog, self._archiver, self._counts)
         self._failures = Failures(
@@ -324,6 +331,11 @@ class QueuePartitionState:
     def open_session(self, session_id: str) -> None:
         """Register a worker's session. Settling does not require one."""
         self._locks.open(session_id)
+        self._note_order()
+
+    def _note_order(self) -> None:
+        if self._is_ordered and not self._backlog.order.is_kept:
+            self._is_ordered, self._is_changed = False, True
 
     def end_session(self, session_id: str, now_ms: int, wall_ms: int) -> None:
         """End a session, and fail the records that it holds.
@@ -460,6 +472,7 @@ class QueuePartitionState:
         self, count_max: int, duration_ms: int, attempt: int, now_ms: int, wall_ms: int, *, call_id: bytes = b""
     ) -> list[Lease]:
         """Lease available records, in offset order. A repeated `attempt` other than 0 gets its leases again."""
+        self._note_order()
         may_deliver = self._may_deliver(now_ms, wall_ms)
         if attempt and (repeated := self.leases.repeat(attempt, duration_ms, now_ms, wall_ms)):
             return repeated
@@ -663,6 +676,11 @@ class QueuePartitionState:
         self._backlog.resume_plain()
         return is_decided
 
+    def end_restore(self) -> None:
+        """The length limit holds. Once the excess of a restore is in the dead letters, the policy alone applies."""
+        if self.ended.restored_offset and not self._archiver.archiving:
+            self.ended.restored_offset, self._is_changed = 0, True
+
     # Expiry.
 
     @property
@@ -841,6 +859,8 @@ class QueuePartitionState:
             leases=leases,
             lease_key=self.leases.key,
             message_ttl_ms=self.message_ttl_ms,
+            is_ordered=self._is_ordered,
+            is_restored=bool(self.ended.restored_offset),
         )
         return QueueStateChange(progress=progress, records=records, removed_offsets=removed_offsets)
 

@@ -69,10 +69,14 @@ def test_a_queue_claims_nothing_beyond_the_restored_records(translation):
     state = translation.queue(
         progress_record(start_offset=8, finished=finished, rejected_offsets=(9, 10), session_count=2)
     )
-    expected = QueueProgress(start_offset=8, finished=FinishedOffsets.of_flags(b"\x00\x01"), rejected_offsets=(9,))
+    expected = QueueProgress(
+        start_offset=8, finished=FinishedOffsets.of_flags(b"\x00\x01"), rejected_offsets=(9,), is_restored=True
+    )
     assert (state.queue, state.value.progress) == (NEW_QUEUE, expected)
     assert translation.queue(history_record(10)) is None
-    assert translation.queue(progress_record(start_offset=50)).value.progress == QueueProgress(start_offset=10)
+    assert translation.queue(progress_record(start_offset=50)).value.progress == QueueProgress(
+        start_offset=10, is_restored=True
+    )
 
 
 @pytest.mark.parametrize(("reserved_offset", "expected"), [(7, 7), (50, 10)])

@@ -36,6 +36,8 @@ PROGRESS = QueueProgress(
     had_consumer=True,
     leases=b"runs",
     message_ttl_ms=60_000,
+    is_ordered=True,
+    is_restored=True,
     lease_key=b"secret",
 )
 HISTORY = QueueRecordState(

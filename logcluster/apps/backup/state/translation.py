@@ -196,4 +196,6 @@ def _clamped(progress: QueueProgress, end_offset: int) -> QueueProgress:
         # ablation restore-queue-leases: b""
         leases=runs_below(progress.leases, end_offset),
         message_ttl_ms=progress.message_ttl_ms,
+        is_ordered=progress.is_ordered,
+        is_restored=True,
     )

@@ -106,7 +106,8 @@ class LengthLimit:
         elif self._due_offset < end_offset and self._timer is None:
             self._start_timer(end_offset, AWAITED_MS)
         was_holding_back, self.is_holding_back = self.is_holding_back, core is None or not self._apply(core)
-        if not self.is_holding_back:
+        if core is not None and not self.is_holding_back:
+            core.end_restore()
             self._applied_offset = self._due_offset
             if was_holding_back:
                 self._queue.look_again()

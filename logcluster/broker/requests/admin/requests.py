@@ -129,6 +129,8 @@ class AdminRequests:
         """Set by the node; see `Pools.report`."""
         self.settings_checks: list[Callable[[AlterSettings], Awaitable[None]]] = []
         """Components add these, to refuse changes because of state that the controller does not have."""
+        self.partition_checks: list[Callable[[Caller, CreatePartitions], Awaitable[None]]] = []
+        """As `settings_checks`."""
 
     def repeating(self) -> AdminRequests:
         """A copy that retries changes with an unknown outcome, for clients that do not retry them; see `retries`."""
@@ -173,9 +175,8 @@ class AdminRequests:
             if self.pauses.is_recovering():
                 raise late_request(NotController)
             is_late = self.pauses.watch()
-        if isinstance(request, AlterSettings) and not is_forwarded:
-            for check in self.settings_checks:
-                await check(request)
+        if not is_forwarded:
+            await self._check_with_components(caller, request)
         attempt = partial(self._at_controller, origin or caller, is_forwarded=is_forwarded, is_late=is_late)
         result: AdminResult
         if self._repeats:
@@ -187,6 +188,14 @@ class AdminRequests:
         if not is_forwarded:
             await self._wait_for(lambda image: is_dry_run or operation.is_visible(request, result, image))
         return result
+
+    async def _check_with_components(self, caller: Caller, request: AdminRequest) -> None:
+        if isinstance(request, AlterSettings):
+            for check in self.settings_checks:
+                await check(request)
+        elif isinstance(request, CreatePartitions):
+            for check_partitions in self.partition_checks:
+                await check_partitions(caller, request)
 
     def _with_author(self, caller: Caller, request: AlterGroupConfig) -> AlterGroupConfig:
         values = {key: value for key, value in request.set_values.items() if key not in HIDDEN_KEYS}

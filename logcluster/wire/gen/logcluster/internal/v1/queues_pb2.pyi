@@ -317,6 +317,8 @@ class QueueProgressValue(_message.Message):
     LEASES_FIELD_NUMBER: _builtins.int
     LEASE_KEY_FIELD_NUMBER: _builtins.int
     MESSAGE_TTL_MS_FIELD_NUMBER: _builtins.int
+    IS_ORDERED_FIELD_NUMBER: _builtins.int
+    IS_RESTORED_FIELD_NUMBER: _builtins.int
     start_offset: _builtins.int
     """All records below this offset are finished, except those that have a QueueRecordValue."""
     finished: _builtins.bytes
@@ -346,6 +348,10 @@ class QueueProgressValue(_message.Message):
     """The topic's time to live on which the stored expiry times are based. 0 if there is none or it
     is unknown, and -1 while they are being changed.
     """
+    is_ordered: _builtins.bool
+    """The latest workers received the records in the order of their keys."""
+    is_restored: _builtins.bool
+    """The queue has been restored, and its length limit has not been applied since."""
     @_builtins.property
     def rejected_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The latest records that ended without being accepted, so that a worker's retry gets the correct
@@ -378,10 +384,12 @@ class QueueProgressValue(_message.Message):
         leases: _builtins.bytes = ...,
         lease_key: _builtins.bytes = ...,
         message_ttl_ms: _builtins.int = ...,
+        is_ordered: _builtins.bool = ...,
+        is_restored: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "taken_ahead", b"taken_ahead"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "finished", b"finished", "first_partition_count", b"first_partition_count", "had_consumer", b"had_consumer", "idle_expired_count", b"idle_expired_count", "idle_since_ms", b"idle_since_ms", "lease_key", b"lease_key", "leases", b"leases", "message_ttl_ms", b"message_ttl_ms", "rejected_offsets", b"rejected_offsets", "reserved_offset", b"reserved_offset", "session_count", b"session_count", "start_offset", b"start_offset", "started_ms", b"started_ms", "taken_ahead", b"taken_ahead"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "finished", b"finished", "first_partition_count", b"first_partition_count", "had_consumer", b"had_consumer", "idle_expired_count", b"idle_expired_count", "idle_since_ms", b"idle_since_ms", "is_ordered", b"is_ordered", "is_restored", b"is_restored", "lease_key", b"lease_key", "leases", b"leases", "message_ttl_ms", b"message_ttl_ms", "rejected_offsets", b"rejected_offsets", "reserved_offset", b"reserved_offset", "session_count", b"session_count", "start_offset", b"start_offset", "started_ms", b"started_ms", "taken_ahead", b"taken_ahead"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
