@@ -218,6 +218,7 @@ class EndedRecords:
                 routes.address(offset, targets)
                 self._store_targets(offset, targets, TARGETS_STORED_MAX)
             elif offset in routes.unaddressed:
+                # ablation park-unrouted: self.finish_routing((offset,))
                 self._park(offset)
 
     def _park(self, offset: int) -> None:

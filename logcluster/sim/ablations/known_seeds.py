@@ -58,6 +58,7 @@ KNOWN_SEEDS: Final[Mapping[str, KnownSeed]] = {
     "relay-retry-same-numbers": KnownSeed(9, duration_ms=3_000),
     "bind-barrier": KnownSeed(1, duration_ms=3_000),
     "redelivery-reservation": KnownSeed(1, duration_ms=3_000),
+    "park-unrouted": KnownSeed(1, duration_ms=3_000),
     "route-before-finish": KnownSeed(10, duration_ms=3_000),
     "flush-after-store": KnownSeed(46, duration_ms=3_000),
     "credit-counts-sent": KnownSeed(2, duration_ms=3_000),

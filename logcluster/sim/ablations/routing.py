@@ -48,6 +48,14 @@ ABLATIONS: Final = (
         profile="routing",
     ),
     Ablation(
+        name="park-unrouted",
+        safeguard="a dead letter that has no route is parked in a dead-letter topic",
+        promise="P7",
+        source="RabbitMQ's at-least-once dead-lettering, which keeps a letter that has no route",
+        expected=frozenset({"routing-lost"}),
+        profile="routing",
+    ),
+    Ablation(
         name="flush-after-store",
         safeguard="the leader confirms an acknowledgement only when the queue's state has stored it",
         promise="P7",

@@ -141,7 +141,7 @@ class Book:
 
     def delivered(self, queue: NamedQueue, delivered: Delivered, stamp: Stamp) -> Copy | None:
         """A client has received a message."""
-        copy = self._copy(queue.id, queue.name, delivered)
+        copy = self._copy(queue.id, queue.name, delivered.message.value)
         if copy is None:
             return None
         if copy.offset not in (None, delivered.offset):
@@ -160,7 +160,11 @@ class Book:
     def dead_lettered(self, delivered: Delivered) -> None:
         """A client has received a dead letter. It may arrive more than once."""
         source = (delivered.message.key or b"").decode()
-        if (copy := self._copy(self._ids.get(source, -1), source, delivered)) is not None:
+        self.found_dead(source, delivered.message.value)
+
+    def found_dead(self, source: str, body: bytes) -> None:
+        """A message of a queue has been found among dead letters."""
+        if (copy := self._copy(self._ids.get(source, -1), source, body)) is not None:
             copy.is_dead_lettered = True
 
     def settled(self, copy: Copy, outcome: Outcome) -> None:
@@ -168,8 +172,8 @@ class Book:
         if outcome == "ack" or (outcome == "reject" and copy.queue.options.dead_letter_exchange is None):
             copy.is_finished = True
 
-    def _copy(self, queue_id: int, name: str, delivered: Delivered) -> Copy | None:
-        number = int(delivered.message.value)
+    def _copy(self, queue_id: int, name: str, body: bytes) -> Copy | None:
+        number = int(body)
         copy = self.copies.get(queue_id, {}).get(number)
         if copy is None:
             self.report("routing-stray", f"queue {name} (id {queue_id}) had message {number}")

@@ -15,6 +15,8 @@ GOVERNED: Final = "governed"
 PURGED: Final = "purged"
 REBOUND: Final = "rebound"
 """The queue whose bindings change."""
+UNROUTED: Final = "unrouted"
+"""The queue whose dead-letter exchange does not exist, so that its letters are parked."""
 DIRECT: Final = "direct"
 TOPIC: Final = "topic"
 FANOUT: Final = "fanout"
@@ -41,6 +43,7 @@ QUEUES: Final[Mapping[str, Table]] = {
     GOVERNED: {},
     PURGED: {},
     REBOUND: {},
+    UNROUTED: {"x-max-length": 5, "x-dead-letter-exchange": "missing"},
 }
 DEAD_ARGUMENTS: Final[tuple[Table, ...]] = ({}, {"x-max-length": 10, "x-overflow": "reject-publish"})
 """Each run has one of these. The limited queue fills up, so that letters wait in their sources during the faults."""
@@ -56,6 +59,7 @@ BINDINGS: Final = (
     Binding(source=TOPIC, destination=EXPIRING, routing_key="offer.*"),
     Binding(source=TOPIC, destination=FANOUT, destination_type="exchange", routing_key="order.paid"),
     Binding(source=FANOUT, destination=PURGED),
+    Binding(source=TOPIC, destination=UNROUTED, routing_key="offer.*"),
     Binding(source=DEAD, destination=DEAD),
 )
 ROUTES: Final[Mapping[tuple[str, str], frozenset[str]]] = {
@@ -63,7 +67,7 @@ ROUTES: Final[Mapping[tuple[str, str], frozenset[str]]] = {
     (DIRECT, "scarce"): frozenset({"refusing", GOVERNED}),
     (TOPIC, "order.new"): frozenset({"urgent", "dropping"}),
     (TOPIC, "order.paid"): frozenset({"urgent", PURGED}),
-    (TOPIC, "offer.new"): frozenset({"dropping", EXPIRING}),
+    (TOPIC, "offer.new"): frozenset({"dropping", EXPIRING, UNROUTED}),
     (FANOUT, "any"): frozenset({PURGED}),
     ("", "plain"): frozenset({"plain"}),
 }

@@ -13,7 +13,8 @@ from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.relay.ports import ConsumerOptions
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.errors import LogClusterError, UnknownServerError
-from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, ConnectionDescription, NamedQueue
+from logcluster.model.names import DEAD_LETTER_TOPICS
+from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, ConnectionDescription, NamedQueue, resource_name
 from logcluster.node.routing import Routing
 from logcluster.sim.event_loop import SimulationError
 from logcluster.sim.faults.cluster_view import ClusterView
@@ -25,7 +26,16 @@ from logcluster.sim.workload.routing import clients
 from logcluster.sim.workload.routing.book import Book
 from logcluster.sim.workload.routing.connection import Connection, Inbox, Shared, catalog_of
 from logcluster.sim.workload.routing.delays import SHARDS, DelayedMessages
-from logcluster.sim.workload.routing.topology import BINDINGS, DEAD, DEAD_ARGUMENTS, EXCHANGES, EXPIRING, QUEUES, ROUTES
+from logcluster.sim.workload.routing.topology import (
+    BINDINGS,
+    DEAD,
+    DEAD_ARGUMENTS,
+    EXCHANGES,
+    EXPIRING,
+    QUEUES,
+    ROUTES,
+    UNROUTED,
+)
 from logcluster.sim.world import World
 
 POLL_MS: Final = 25
@@ -98,8 +108,10 @@ class RoutingWorkload:
                 task.result()
             else:
                 self._book.report("routing-stuck", f"{name} has not finished")
+        reading = self._world.driver.spawn(self._read_parked(), name="routing-parked")
         if (problem := await self._connect(self._rng, self._drain, among=self._members())) is not None:
             self._book.report("routing-stuck", f"the queues could not be emptied: {problem}")
+        reading.cancel()
         await self._until(lambda: not self._view_problems())
         for name, detail in self._view_problems():
             self._book.report(name, detail)
@@ -179,6 +191,17 @@ class RoutingWorkload:
         deadline_ms = self._world.now_ms + DRAIN_TIMEOUT_MS
         while not condition() and self._world.now_ms < deadline_ms:
             await self._world.sleep_ms(POLL_MS)
+
+    async def _read_parked(self) -> None:
+        group = resource_name(DEFAULT_VIRTUAL_HOST, UNROUTED)
+        while True:
+            with suppress(LogClusterError):
+                async with self._world.connect(self._world.driver) as client:
+                    while True:
+                        async for letter in client.dead_letters.read(group, topic=DEAD_LETTER_TOPICS + group):
+                            self._book.found_dead(UNROUTED, letter.record.value or b"")
+                        await self._world.sleep_ms(20 * POLL_MS)
+            await self._world.sleep_ms(20 * POLL_MS)
 
     async def _drain(self, connection: Connection) -> None:
         """Consume everything that is left. Expired messages must arrive although nobody touches their queue."""

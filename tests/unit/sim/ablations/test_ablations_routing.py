@@ -40,6 +40,10 @@ def test_a_letter_that_is_finished_first_is_lost() -> None:
     proves("route-before-finish")
 
 
+def test_a_letter_without_a_route_is_lost_unless_it_is_parked() -> None:
+    proves("park-unrouted")
+
+
 def test_an_acknowledgement_that_is_confirmed_early_is_undone() -> None:
     proves("flush-after-store")
 
