@@ -13,6 +13,9 @@ LETTER_HEADERS: Final = "dlq."
 RESERVED_PREFIXES: Final = ("amqp.", "sqs.", "mqtt.", "logcluster.", LETTER_HEADERS)
 """Listeners escape the names that their clients choose if they start with one of these."""
 
+OTHER_HEADERS: Final = "logcluster.headers"
+"""Listeners deliver in it, as pairs of a name and a value, the headers that their protocol cannot express."""
+
 REPEAT_HEADER: Final = "logcluster.repeat"
 """Marks a dead letter that its target may already have. The value is `1`."""
 

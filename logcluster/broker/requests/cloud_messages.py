@@ -15,6 +15,7 @@ from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.cloud.records import (
     Origin,
+    delivered_attributes,
     details_of,
     is_text,
     message_id_of,
@@ -204,15 +205,14 @@ def _size_of(record: Message | LeasedRecord) -> int:
 
 def _received(topic: str, record: LeasedRecord) -> ReceivedMessage:
     details, body = details_of(record.headers), record.value
-    attributes, origin = details.attributes, details.full_origin
+    encoding, origin = None, details.full_origin
     if not body or not is_text(body):
         body, encoding = substitute_body(body)
-        attributes = [*(one for one in attributes if one.name != encoding.name), encoding]
     fields = (
         message_id_of(details, topic, record.offset, record.timestamp_ms),
         record.receipt,
         body,
-        attributes,
+        delivered_attributes(details, encoding),
         record.timestamp_ms if origin is None else origin.timestamp_ms,
         details.earlier_receive_count + record.delivery_count - record.returned_count,
         details.first_received_ms or record.first_delivered_ms,

@@ -5,6 +5,7 @@ The body is the record's value and the routing key is its key. The exchange and 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from logcluster.core.amqp import properties as fields
@@ -18,10 +19,12 @@ from logcluster.core.amqp.tables import (
     text_or_bytes,
 )
 from logcluster.model.errors import PreconditionFailed
-from logcluster.model.header_names import EXPIRES_AT_HEADER, PRIORITY_HEADER
-from logcluster.model.routing.entries import Table
+from logcluster.model.header_names import EXPIRES_AT_HEADER, OTHER_HEADERS, PRIORITY_HEADER
+from logcluster.model.routing.entries import FieldValue, Table
 from logcluster.model.routing.messages import Message
+from logcluster.model.routing.table_json import table_to_json
 from logcluster.record.expiry import expiry_header
+from logcluster.record.priority import priority_of
 
 EXCHANGE_HEADER: Final = "amqp.exchange"
 """Absent for the default exchange. Without a value, the queue's name also replaces the routing key."""
@@ -30,13 +33,15 @@ BCC_HEADER: Final = "amqp.bcc"
 """The encoded `BCC` header. Consumers do not receive it, but dead letters are routed by it."""
 KEY_HEADER: Final = b"logcluster.key"
 """The AMQP header that carries the key of a record from another protocol."""
+ENCODING_HEADER: Final = b"logcluster.encoding"
+"""The AMQP header that says that the body is a whole record in JSON."""
 
 EXPIRATION_MS_MAX: Final = 315_360_000_000
 """Ten years, as in RabbitMQ."""
 COPIES_MAX: Final = 1_000
 """The number of routing keys that the `CC` and `BCC` headers may each have."""
 FOREIGN_HEADERS_BYTES_MAX: Final = 100_000
-"""A content header must fit in one frame, so further headers of a record from another protocol are left out."""
+"""A content header must fit in one frame, so a record from another protocol with more is delivered in the body."""
 HISTORY_HEADERS: Final = frozenset(
     [b"x-death", b"x-delivery-count"]
     + [b"x-%b-death-%b" % (which, name) for which in (b"first", b"last") for name in (b"queue", b"reason", b"exchange")]
@@ -45,7 +50,7 @@ HISTORY_HEADERS: Final = frozenset(
 _PROPERTIES_BYTES_MAX: Final = 128 * 1024 - 20
 """The largest frame, less its own fields and those of a content header."""
 _PERSISTENT: Final = b"\x02"
-_PRIORITY_MAX: Final = 255
+_OWN_PREFIXES: Final = ("amqp.", "logcluster.")
 
 
 class Publication:
@@ -166,42 +171,79 @@ def to_delivery(message: Message, queue_name: str) -> Content:
     """
     key, body, headers = message
     exchange = b""
-    properties = None
+    properties, has_added = None, False
     for name, value in headers:
         if name == PROPERTIES_HEADER:
             properties = value
         elif name == EXCHANGE_HEADER:
             exchange = value or b""
             key = queue_name.encode() if value is None else message.key
+        elif not name.startswith(_OWN_PREFIXES):
+            has_added = True
     key = key or b""
     # Any producer can write these headers, and a consumer that cannot decode a message would fail on it forever.
     if properties is not None and len(key) <= SHORT_STRING_BYTES_MAX and len(exchange) <= SHORT_STRING_BYTES_MAX:
         try:
-            split_properties(properties)
+            found = split_properties(properties)
+            if has_added:
+                properties = _with_added(found, message)
             return tuple.__new__(Content, (exchange.decode(), key.decode(), properties, body))
         except (MalformedData, UnicodeDecodeError):
             pass
-    return Content("", queue_name, _foreign_properties(message), body)
+    return _foreign_content(message, queue_name)
 
 
-def _foreign_properties(message: Message) -> bytes:
+def _with_added(properties: Properties, message: Message) -> bytes:
+    """Deliver the headers that another protocol's producer has added to its copy of an AMQP message."""
+    added = [header for header in message.headers if not header[0].startswith(_OWN_PREFIXES)]
+    return join_properties(fields.with_raw_headers(properties, _table_of(added, fields.raw_headers_of(properties))))
+
+
+def _foreign_content(message: Message, queue_name: str) -> Content:
     properties: Properties = {fields.DELIVERY_MODE: _PERSISTENT}
-    headers: dict[bytes, bytes] = {}
-    room = FOREIGN_HEADERS_BYTES_MAX
+    if priority := priority_of(message.headers):
+        properties[fields.PRIORITY] = priority.to_bytes()
     named = [] if message.key is None else [(KEY_HEADER.decode(), message.key)]
-    for name, value in (*named, *message.headers):
-        encoded_name = name.encode(errors="replace")
-        if name == PRIORITY_HEADER:
-            if value and value.isdigit() and len(value) <= 3:
-                properties[fields.PRIORITY] = min(int(value), _PRIORITY_MAX).to_bytes()
-        elif name == "content-type" and value and len(value) <= SHORT_STRING_BYTES_MAX and value.isascii():
+    headers = [one for one in (*named, *message.headers) if one[0] not in (PRIORITY_HEADER, EXPIRES_AT_HEADER)]
+    match [value for name, value in headers if name == "content-type"]:
+        case [bytes(value)] if 0 < len(value) <= SHORT_STRING_BYTES_MAX and value.isascii():
             properties[fields.CONTENT_TYPE] = short_string(value)
-        elif name != EXPIRES_AT_HEADER and len(encoded_name) <= SHORT_STRING_BYTES_MAX:
-            encoded = encode_value(None if value is None else text_or_bytes(value))
-            if (size := 1 + len(encoded_name) + len(encoded)) <= room:
-                headers[encoded_name] = encoded
-                room -= size
-    return join_properties(fields.with_raw_headers(properties, headers) if headers else properties)
+            headers.remove(("content-type", value))
+    table, body = _table_of(headers, {}), message.value
+    if sum(1 + len(name) + len(value) for name, value in table.items()) > FOREIGN_HEADERS_BYTES_MAX:
+        properties[fields.CONTENT_TYPE] = short_string(b"application/json")
+        table = {ENCODING_HEADER: encode_value("record")}
+        record = {"key": _field(message.key), "value": _field(body), "headers": _pairs(message.headers)}
+        body = table_to_json(record).encode()
+    return Content(
+        "", queue_name, join_properties(fields.with_raw_headers(properties, table) if table else properties), body
+    )
+
+
+def _table_of(headers: Sequence[tuple[str, bytes | None]], table: dict[bytes, bytes]) -> dict[bytes, bytes]:
+    """Add record headers to an encoded table. The values of a repeated name become an array."""
+    by_name: dict[bytes, list[FieldValue]] = {}
+    others = []
+    for name, value in headers:
+        encoded = name.encode(errors="replace")
+        if len(encoded) > SHORT_STRING_BYTES_MAX or encoded in table or name == OTHER_HEADERS:
+            others.append((name, value))
+        else:
+            by_name.setdefault(encoded, []).append(_field(value))
+    table |= {name: encode_value(values if len(values) > 1 else values[0]) for name, values in by_name.items()}
+    if others:
+        earlier = table.get(OTHER_HEADERS.encode())
+        kept: list[FieldValue] = [] if earlier is None else [[OTHER_HEADERS, earlier]]
+        table[OTHER_HEADERS.encode()] = encode_value(kept + _pairs(others))
+    return table
+
+
+def _field(value: bytes | None) -> FieldValue:
+    return None if value is None else text_or_bytes(value)
+
+
+def _pairs(headers: Sequence[tuple[str, bytes | None]]) -> list[FieldValue]:
+    return [[name, _field(value)] for name, value in headers]
 
 
 def with_delivery_count(properties: bytes, count: int) -> bytes:
@@ -227,4 +269,4 @@ def for_consumer(message: Message, queue_name: str, *, earlier_count: int = 0) -
     own = {name: value for name, value in fields.raw_headers_of(found).items() if name not in HISTORY_HEADERS}
     if len(properties := join_properties(fields.with_raw_headers(found, own))) <= _PROPERTIES_BYTES_MAX:
         return content._replace(properties=properties)
-    return Content("", queue_name, _foreign_properties(message), content.body)
+    return _foreign_content(message, queue_name)

@@ -6,6 +6,7 @@ producer is therefore a message too.
 
 from __future__ import annotations
 
+import json
 import re
 from base64 import b64encode
 from collections.abc import Sequence
@@ -19,6 +20,7 @@ from logcluster.model.header_names import (
     LETTER_HEADERS,
     MESSAGE_ID_HEADER,
     NOT_BEFORE_HEADER,
+    OTHER_HEADERS,
     PRIORITY_HEADER,
     RESERVED_PREFIXES,
 )
@@ -40,6 +42,8 @@ ENCODING_ATTRIBUTE: Final = "logcluster.encoding"
 
 _RESERVED_PREFIXES: Final = ("sqs.", "logcluster.", LETTER_HEADERS)
 _ATTRIBUTE_NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,256}")
+SQS_RESERVED_NAME: Final = re.compile(r"^(?:aws|amazon)?\.|\.\.|\.$", re.IGNORECASE)
+"""MNS allows these names of attributes, and SQS does not."""
 _PRINTABLE_ASCII: Final = bytes(range(0x20, 0x7F)) + b"\t\n\r"
 _DIGITS_MAX: Final = 18
 
@@ -56,7 +60,11 @@ class Origin(NamedTuple):
 
 
 class Details(NamedTuple):
-    """What a record's headers say about its message. The last four fields are set for a dead letter."""
+    """What a record's headers say about its message. The last four fields are set for a dead letter.
+
+    Attributes:
+        others: the application's headers that SQS or MNS cannot deliver as attributes.
+    """
 
     message_id: str | None = None
     attributes: Sequence[MessageAttribute] = ()
@@ -64,6 +72,7 @@ class Details(NamedTuple):
     priority: int = PRIORITY_DEFAULT
     deduplication_id: str | None = None
     trace_header: str | None = None
+    others: Headers = ()
     origin: Origin | None = None
     source_queue: str | None = None
     earlier_receive_count: int = 0
@@ -126,9 +135,11 @@ def details_of(headers: Headers) -> Details:
         return Details(text_of(headers[0][1]))
     own = dict(headers)
     level = priority_of(headers) if PRIORITY_HEADER in own else 0
+    attributes, others = _attributes(headers, own)
     details = Details(
         message_id=text_of(own.get(ID_HEADER)),
-        attributes=_attributes(own),
+        attributes=attributes,
+        others=others,
         sender=text_of(own.get(SENDER_HEADER)) or "",
         priority=mirrored(level) if level else PRIORITY_DEFAULT,
         deduplication_id=text_of((own.get(MESSAGE_ID_HEADER) or b"").rpartition(b" ")[2]),
@@ -155,17 +166,49 @@ def message_id_of(details: Details, topic: str, offset: int, timestamp_ms: int) 
     return details.message_id or uuid_of((details.full_origin or Origin(topic, offset, timestamp_ms)).digest())
 
 
-def _attributes(headers: dict[str, bytes | None]) -> list[MessageAttribute]:
+def _attributes(headers: Headers, last: dict[str, bytes | None]) -> tuple[list[MessageAttribute], Headers]:
+    """Return the attributes, and `Details.others`. Of a repeated name, the last value is the attribute."""
     attributes: dict[str, MessageAttribute] = {}
-    for header, value in headers.items():
-        if not value or (header.startswith(_RESERVED_PREFIXES) and not header.startswith(ESCAPE_PREFIX)):
+    others: list[tuple[str, bytes | None]] = []
+    for header, value in headers:
+        if header.startswith(_RESERVED_PREFIXES) and not header.startswith(ESCAPE_PREFIX):
             continue
-        if _ATTRIBUTE_NAME.fullmatch(name := header.removeprefix(ESCAPE_PREFIX)):
-            data_type = text_of(headers.get(TYPE_PREFIX + name)) or "String"
-            base = data_type.partition(".")[0]
-            is_valid = base == "Binary" or (base in ("String", "Number") and is_text(value))
-            attributes[name] = MessageAttribute(name, data_type if is_valid else "Binary", value)
-    return list(attributes.values())
+        name = header.removeprefix(ESCAPE_PREFIX)
+        if name in attributes and not _is_sqs_reserved(name):
+            others.append((name, attributes.pop(name).value))
+        if not value or not _ATTRIBUTE_NAME.fullmatch(name):
+            others.append((name, value))
+            continue
+        if _is_sqs_reserved(name):
+            others.append((name, value))
+        data_type = text_of(last.get(TYPE_PREFIX + name)) or "String"
+        base = data_type.partition(".")[0]
+        is_valid = base == "Binary" or (base in ("String", "Number") and is_text(value))
+        attributes[name] = MessageAttribute(name, data_type if is_valid else "Binary", value)
+    return list(attributes.values()), others
+
+
+def _is_sqs_reserved(name: str) -> bool:
+    return "." in name and SQS_RESERVED_NAME.search(name) is not None
+
+
+def delivered_attributes(details: Details, encoding: MessageAttribute | None) -> Sequence[MessageAttribute]:
+    """Return a message's attributes with those that the broker adds, which displace any of the same name."""
+    if encoding is None and not details.others:
+        return details.attributes
+    added = [] if encoding is None else [encoding]
+    names = {OTHER_HEADERS, *(one.name for one in added)}
+    others = [*details.others, *((one.name, one.value) for one in details.attributes if one.name in names)]
+    if others:
+        pairs = [[name, _plain(value)] for name, value in others]
+        added.append(MessageAttribute(OTHER_HEADERS, "String", json.dumps(pairs).encode()))
+    return [*(one for one in details.attributes if one.name not in names), *added]
+
+
+def _plain(value: bytes | None) -> str | dict[str, str] | None:
+    if value is None:
+        return None
+    return value.decode() if is_text(value) else {"$bytes": b64encode(value).decode()}
 
 
 def _number(value: bytes | None) -> int:

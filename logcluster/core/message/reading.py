@@ -88,7 +88,7 @@ def _is_sqs_topic(name: bytes | None) -> bool:
 def _of_amqp(key: bytes | None, headers: Headers, own: dict[str, bytes | None]) -> MessageProperties | None:
     if len(own[PROPERTIES_HEADER] or b"") > AMQP_BYTES_MAX:
         return None
-    content = to_delivery(Message(key, b"", headers), "")
+    content = to_delivery(Message(key, b"", [one for one in headers if one[0].startswith("amqp.")]), "")
     if content.properties != own[PROPERTIES_HEADER]:
         return None  # consumers receive it as a record from another protocol
     named: dict[str, Any] = decode_properties(content.properties)

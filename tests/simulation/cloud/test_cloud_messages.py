@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 from dataclasses import replace
 from types import SimpleNamespace
 from unittest import mock
@@ -13,7 +14,7 @@ import pytest
 from logcluster.broker.coordinators.queues.state_client import QueueStates
 from logcluster.broker.leases import deduplication, leader
 from logcluster.broker.queues import stalls
-from logcluster.core.cloud.records import details_of
+from logcluster.core.cloud.records import delivered_attributes, details_of
 from logcluster.core.cloud.sqs.message_attributes import AttributeFilter
 from logcluster.model.cloud.messages import MessageAttribute, NewMessage
 from logcluster.model.cloud.queues import Redrive
@@ -438,9 +439,19 @@ async def test_a_record_of_another_producer_is_a_valid_message(scene):
         ("text", "Binary", b"hello"),
         ("raw", "Binary", b"\xff"),
         ("logcluster.encoding", "String", b"base64"),
+        ("logcluster.headers", "String", b'[["bad name", "x"]]'),
     ]
     assert (empty.body, empty.attributes) == (b" ", [("logcluster.encoding", "String", b"empty")])
     assert [one.message_id for one in await scene.receive(queue, wait_s=1)] == [binary.message_id, empty.message_id]
+
+
+def test_headers_that_are_no_attributes_are_listed_in_one():
+    headers = [("hop", b"a"), ("a b", b"\xff"), ("hop", b"b"), ("empty", b""), ("none", None), ("AWS.x", b"1")]
+    hop, listed = AttributeFilter(["All"]).apply(delivered_attributes(details_of(headers), None))
+    assert (hop, listed.name) == (("hop", "String", b"b"), "logcluster.headers")
+    assert json.loads(listed.value) == [
+        ["a b", {"$bytes": "/w=="}], ["hop", "a"], ["empty", ""], ["none", None], ["AWS.x", "1"],
+    ]  # fmt: skip
 
 
 def test_sqs_returns_only_attributes_that_it_would_accept():

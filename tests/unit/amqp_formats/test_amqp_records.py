@@ -1,5 +1,6 @@
 """AMQP messages as records, records as AMQP messages, and dead letters."""
 
+import json
 from datetime import UTC, datetime
 
 import pytest
@@ -84,11 +85,36 @@ def test_the_reply_address_and_the_delivery_count_can_be_set():
 
 def test_a_record_from_another_protocol_is_a_persistent_message():
     headers = [("content-type", b"text/plain"), ("raw", b"\xff"), ("none", None), (PRIORITY_HEADER, b"3")]
-    message = Message(b"key", b"v", [*headers, ("n" * 300, b""), ("large", bytes(200_000))])
+    message = Message(b"key", b"v", headers)
     assert to_delivery(message, "q")[:2] == ("", "q")
     found = received(message)
     assert (found.content_type, found.delivery_mode, found.priority) == ("text/plain", 2, 3)
     assert found.headers == {"logcluster.key": "key", "raw": b"\xff", "none": None}
+
+
+def test_repeated_headers_and_long_names_reach_the_consumer():
+    headers = [("hop", b"a"), ("n" * 300, b"\xff"), ("hop", b"b"), ("logcluster.headers", b"mine")]
+    assert received(Message(None, b"v", headers)).headers == {
+        "hop": ["a", "b"],
+        "logcluster.headers": [["n" * 300, b"\xff"], ["logcluster.headers", "mine"]],
+    }
+
+
+def test_headers_that_were_added_to_a_copy_reach_the_consumer():
+    original = Publication("", "q", encode_properties({"headers": {"step": 1}}), b"v", NOW_MS).message
+    copy = original._replace(headers=[*original.headers, ("trace", b"t"), ("step", b"2")])
+    assert received(copy).headers == {"step": 1, "trace": "t", "logcluster.headers": [["step", "2"]]}
+
+
+def test_a_record_whose_headers_fit_in_no_frame_is_delivered_in_the_body():
+    message = Message(b"key", b"\xff", [("large", b"x" * 200_000), ("none", None)])
+    for form in (message, dead_letter(message, queue("q"), "rejected", NOW_MS).message):
+        assert received(form).headers["logcluster.encoding"] == "record"
+        assert json.loads(to_delivery(form, "q").body) == {
+            "key": "key",
+            "value": {"$bytes": "/w=="},
+            "headers": [["large", "x" * 200_000], ["none", None]],
+        }
 
 
 @pytest.mark.parametrize(("key", "properties"), [(b"k", b"\x20\x00\xff"), (b"\xff", b"\0\0"), (b"k" * 300, b"\0\0")])
@@ -156,10 +182,13 @@ def test_dead_lettering_keeps_the_types_of_other_headers():
 
 @pytest.mark.parametrize(
     ("size", "expected"),
-    [(130_000, {"big", "x-death", "x-delivery-count"}), (131_030, {"big"}), (200_000, {"logcluster.key"})],
+    [(130_000, {"big", "x-death", "x-delivery-count"}), (131_030, {"big"}), (200_000, {"logcluster.encoding"})],
 )
 def test_a_delivery_fits_in_a_frame(size, expected):
     encoded = encode_properties({"headers": {"big": "x" * size, "x-death": []}})
     content = for_consumer(Message(b"q", b"body", [("amqp.properties", encoded)]), "q", earlier_count=1)
     assert len(content.properties) <= 128 * 1024 - 8 - 12
-    assert (set(decode_properties(content.properties)["headers"]), content.body) == (expected, b"body")
+    assert set(decode_properties(content.properties)["headers"]) == expected
+    assert (
+        json.loads(content.body)["value"].encode() if "logcluster.encoding" in expected else content.body
+    ) == b"body"

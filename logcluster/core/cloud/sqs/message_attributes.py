@@ -8,6 +8,7 @@ from decimal import Decimal
 from hashlib import md5
 from typing import Final, Protocol
 
+from logcluster.core.cloud.records import SQS_RESERVED_NAME
 from logcluster.core.cloud.sqs.errors import SqsError
 from logcluster.core.cloud.xml import is_allowed
 from logcluster.model.abbreviation import abbreviated
@@ -21,7 +22,6 @@ TRACE_HEADER: Final = "AWSTraceHeader"
 TRACE_HEADER_BYTES_MAX: Final = 1_024
 
 _NAME: Final = re.compile(r"[\w.-]+", re.ASCII)
-_RESERVED_NAME: Final = re.compile(r"^(?:aws|amazon)?\.|\.\.|\.$", re.IGNORECASE)
 _NUMBER: Final = re.compile(r"[+-]?(?:\d{1,200}(?:\.\d{0,200})?|\.\d{1,200})(?:[eE][+-]?\d{1,4})?", re.ASCII)
 _NUMBER_RANGE: Final = (Decimal("1e-128"), Decimal("1e126"))
 
@@ -67,7 +67,7 @@ def parse_message_attributes(values: Mapping[str, AttributeValue]) -> list[Messa
         message = f"Number of message attributes [{len(values)}] exceeds the allowed maximum [{ATTRIBUTES_MAX}]."
         raise SqsError("InvalidParameterValue", message)
     for name in values:
-        if len(name) > NAME_LENGTH_MAX or _RESERVED_NAME.search(name):
+        if len(name) > NAME_LENGTH_MAX or SQS_RESERVED_NAME.search(name):
             reason = "A name has at most 256 characters, no prefix AWS. or Amazon., and periods only between others."
         elif not _NAME.fullmatch(name):
             reason = "Attribute name can contain A-Z, a-z, 0-9, underscore (_), hyphen (-), and period (.) characters."
@@ -103,7 +103,7 @@ class AttributeFilter:
             one._replace(data_type="String") if _is_false_number(one) else one
             for one in attributes
             if (self._is_all or one.name in self._names or one.name.startswith(self._prefixes))
-            and not _RESERVED_NAME.search(one.name)
+            and not SQS_RESERVED_NAME.search(one.name)
         ]
 
 
