@@ -20,7 +20,7 @@ from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.model.caller import THIS_NODE
-from logcluster.model.errors import LeaderNotAvailable, LogClusterError, UnknownTopicId
+from logcluster.model.errors import LeaderNotAvailable, LogClusterError, UnknownTopicId, UnknownTopicOrPartition
 from logcluster.model.ids import TopicId
 from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
@@ -96,6 +96,13 @@ def find_leader(image: MetadataImage, topic: str, topic_id: TopicId, partition: 
     if broker is None:
         raise LeaderNotAvailable(topic=topic, partition=partition)
     return broker
+
+
+def relayed(error: LogClusterError, topic: str) -> LogClusterError:
+    """Return an error about a topic that exists. Callers would give up on one that a broker has only not heard of."""
+    if isinstance(error, UnknownTopicOrPartition | UnknownTopicId):
+        return LeaderNotAvailable(f"a leader does not know a partition of topic {topic!r}", topic=topic)
+    return error
 
 
 async def _append_remotely(item: pb.PartitionProduce, channel: grpc.aio.Channel, timeout_ms: int) -> int:

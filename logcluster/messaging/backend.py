@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 
 from grpc.aio import AioRpcError
 
+from logcluster.broker.forwarding import relayed
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.peers import Peers
 from logcluster.broker.requests.access import Access, Operation
@@ -18,9 +19,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.errors import (
     BrokerNotAvailable,
     Disconnected,
-    LeaderNotAvailable,
     LogClusterError,
-    UnknownTopicId,
     UnknownTopicOrPartition,
 )
 from logcluster.model.ids import TopicId
@@ -92,9 +91,7 @@ class Backend:
     def relayed(self, error: LogClusterError, topic_id: TopicId) -> LogClusterError:
         """Return another broker's error for the client, which would give up on a topic that is only new there."""
         topic = self.image().topics.get(topic_id)
-        if topic is not None and isinstance(error, UnknownTopicOrPartition | UnknownTopicId):
-            return LeaderNotAvailable(f"a leader does not know a partition of topic {topic.name!r}", topic=topic.name)
-        return error
+        return error if topic is None else relayed(error, topic.name)
 
     async def catch_up(self, offset: int) -> None:
         """Wait for metadata that another broker had. A current broker goes on without it, as after a restore."""

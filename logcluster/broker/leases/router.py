@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 
 import grpc
 
-from logcluster.broker.forwarding import find_leader
+from logcluster.broker.forwarding import find_leader, relayed
 from logcluster.broker.leases.combining import Combiner
 from logcluster.broker.leases.deduplication import Deduplication
 from logcluster.broker.leases.leader import LeaseLeader
@@ -236,8 +236,8 @@ class LeaseRouter:
                 remote=partial(self._call_remotely, "AwaitAvailable", request),
                 timeout_ms=WATCH_MS + 5_000,
             )
-        except LogClusterError:
-            self._check_not_deleted(request.queue)
+        except LogClusterError as error:
+            self._check_existence(request.queue, error)
             raise
         return response.available_count
 
@@ -372,13 +372,16 @@ class LeaseRouter:
                 is_retriable=is_retriable,
                 is_late=is_late,
             )
-        except LogClusterError:
-            self._check_not_deleted(name)
+        except LogClusterError as error:
+            self._check_existence(name, error)
             raise
 
-    def _check_not_deleted(self, name: pb.LedPartition) -> None:
+    def _check_existence(self, name: pb.LedPartition, error: LogClusterError) -> None:
+        """Only the metadata proves a deletion. Without it, a broker that does not know the topic is behind."""
         if name.topic_id in self._image().deleted_topic_ids:
             raise UnknownTopicId(f"topic {name.topic!r} was deleted", topic_id=name.topic_id.hex()) from None
+        if (restated := relayed(error, name.topic)) is not error:
+            raise restated from None
 
     def _is_retriable(self, topic_id: TopicId, error: LogClusterError) -> bool:
         """Clients back off from an overloaded leader themselves."""

@@ -14,16 +14,19 @@ import pytest
 from logcluster.broker.coordinators.queues.state_client import QueueStates
 from logcluster.broker.leases import deduplication, leader
 from logcluster.broker.queues import stalls
+from logcluster.broker.queues.host import LocalQueues
 from logcluster.core.cloud.records import delivered_attributes, details_of
 from logcluster.core.cloud.sqs.message_attributes import AttributeFilter
 from logcluster.model.cloud.messages import MessageAttribute, NewMessage
 from logcluster.model.cloud.queues import Redrive
 from logcluster.model.errors import (
     InvalidConfig,
+    LeaderNotAvailable,
     Overloaded,
     PreconditionFailed,
     QueueNotFound,
     TopicAuthorizationFailed,
+    UnknownTopicId,
 )
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.routing.messages import Message
@@ -443,6 +446,14 @@ async def test_a_record_of_another_producer_is_a_valid_message(scene):
     ]
     assert (empty.body, empty.attributes) == (b" ", [("logcluster.encoding", "String", b"empty")])
     assert [one.message_id for one in await scene.receive(queue, wait_s=1)] == [binary.message_id, empty.message_id]
+
+
+@scenario
+async def test_a_leader_that_has_not_heard_of_a_queue_does_not_make_it_deleted(scene):
+    queue = await scene.create("q")
+    with mock.patch.object(LocalQueues, "leadership", side_effect=UnknownTopicId), pytest.raises(LeaderNotAvailable):
+        await scene.receive(queue)
+    assert await scene.receive(queue) == []
 
 
 def test_headers_that_are_no_attributes_are_listed_in_one():
