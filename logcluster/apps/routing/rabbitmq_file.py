@@ -13,14 +13,14 @@ from logcluster.apps.routing.comparison import check_entry, predeclared
 from logcluster.apps.routing.entries import CatalogEntry, EntryKey, EntryKind, ends_of, key_of
 from logcluster.apps.routing.rabbitmq_items import Item, Omission
 from logcluster.apps.routing.rabbitmq_policies import PolicyMode, fold_policies, part_omission, policy_of
-from logcluster.apps.routing.rabbitmq_users import permission_omission, user_omission
+from logcluster.apps.routing.rabbitmq_users import permission_omission, restricted_rights, user_omission
 from logcluster.core.catalog.policies import KNOWN_KEYS, default_type_policy, with_default_type
 from logcluster.core.catalog.validation import UNSUPPORTED_ARGUMENTS
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.routing.entries import RESERVED_PREFIX, Binding, Exchange, ExchangeType, NamedQueue
 
 _NOT_SUPPORTED: Final = {
-    "topic_permissions": ("topic permission", "ACLs do not restrict routing keys"),
+    "topic_permissions": ("topic permission", "ACLs do not restrict routing keys, so a restricted exchange is denied"),
     "global_parameters": ("global parameter", "there are no runtime parameters"),
 }
 _LISTS: Final = (
@@ -117,6 +117,8 @@ class _Reader:
         self._file = DefinitionsFile()
         self._left_out: set[EntryKey] = set()
         self._other_hosts: set[str] = set()
+        self._restricted: dict[tuple[str, str], dict[str, list[str]]] = {}
+        """The exchanges with a topic permission, by user and virtual host, and then by right."""
         self._lacks_host = False
 
     def read(self) -> DefinitionsFile:
@@ -132,7 +134,8 @@ class _Reader:
         if self._mode == "fold":
             file.folded = fold_policies(file.entries, file.omissions)
         self._each("users", lambda item, _: file.omissions.append(user_omission(item)), host_key=None)
-        self._each("permissions", lambda item, host: file.omissions.append(permission_omission(item, host)))
+        self._each("topic_permissions", self._topic_permission)
+        self._each("permissions", self._permission)
         for key, (kind, reason) in _NOT_SUPPORTED.items():
             # Only names are shown: the value of a parameter can contain a password.
             file.omissions += [Omission(kind, item.label(), reason) for item in self._items(key)]
@@ -231,6 +234,17 @@ class _Reader:
         else:  # only its name is shown, because the value can contain a password
             reason = "there are no runtime parameters, such as shovels, federation and limits"
             self._file.omissions.append(Omission("parameter", item.label(), reason))
+
+    def _topic_permission(self, item: Item, host: str) -> None:
+        for right in restricted_rights(item):
+            self._restricted.setdefault((item.text("user"), host), {}).setdefault(right, []).append(
+                item.text("exchange")
+            )
+
+    def _permission(self, item: Item, host: str) -> None:
+        self._file.omissions.append(
+            permission_omission(item, host, self._restricted.get((item.text("user"), host), {}))
+        )
 
     def _arguments(self, key: EntryKey, item: Item) -> dict[str, Any] | None:
         """Return an entry's arguments, or leave the entry out if it needs a feature that does not exist."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from logcluster.apps.routing.rabbitmq_items import Item, Omission
@@ -14,6 +15,7 @@ _LITERAL: Final = r"(?:[a-zA-Z0-9_-]|\\[.-])*"
 _GROUP: Final = re.compile(rf"(\^{_LITERAL})\((?:\?:)?([^()]*)\)([^()|]*)")
 _ANCHORED: Final = re.compile(rf"\^({_LITERAL})(\$|\.\*\$?|)")
 _EVERYTHING: Final = re.compile(r"\^?\.[*+]\$?|\^")
+_ALL_KEYS: Final = re.compile(r"\^?\.\*\$?|\^")
 _NOTHING: Final = ("", "^$")
 
 
@@ -26,8 +28,17 @@ def user_omission(item: Item) -> Omission:
     return Omission("user", repr(name), "RabbitMQ's password hashes cannot be converted", (command,))
 
 
-def permission_omission(item: Item, virtual_host: str) -> Omission:
-    """A pattern is translated only if the ACLs match the same names, so that nobody gains a permission."""
+def restricted_rights(item: Item) -> list[str]:
+    """The rights that a topic permission limits to some routing keys."""
+    return [right for right in ("write", "read") if not _ALL_KEYS.fullmatch(item.text(right, ""))]
+
+
+def permission_omission(item: Item, virtual_host: str, restricted: Mapping[str, Sequence[str]] = {}) -> Omission:
+    """A pattern is translated only if the ACLs match the same names, so that nobody gains a permission.
+
+    Args:
+        restricted: for each right, the exchanges on which the user has it only for some routing keys. They are denied.
+    """
     user = item.text("user")
     commands: list[str] = []
     untranslated: list[str] = []
@@ -37,6 +48,11 @@ def permission_omission(item: Item, virtual_host: str) -> Omission:
         if names is None or user == "*":
             untranslated.append(f"{right} {pattern!r}")
             continue
+        for exchange in restricted.get(right, ()):  # first, so that the user never has the whole right
+            denied = resource_name(virtual_host, exchange)
+            if any(denied.startswith(name) if is_prefix else denied == name for name, is_prefix in names):
+                words = ["logcluster", "acl", "add", f"User:{user}", "--operation", right, "--topic", denied, "--deny"]
+                commands.append(shlex.join(words))
         for name, is_prefix in names:
             words = ["logcluster", "acl", "add", f"User:{user}", "--operation", operations, "--topic", name]
             words += ["--group", name] if right == "read" else []

@@ -174,6 +174,17 @@ def test_a_permission_is_translated_only_if_it_matches_the_same_names(pattern, e
     assert ("cannot express" in omission.reason) == (expected is None)
 
 
+def test_an_exchange_with_restricted_routing_keys_is_denied():
+    ann = {"user": "ann", "vhost": "/"}
+    document = {
+        "permissions": [{**one, "configure": "", "write": ".*", "read": ".*"} for one in (ann, ann | {"user": "bob"})],
+        "topic_permissions": [{**ann, "exchange": "orders", "write": "^eu", "read": ".*"}],
+    }
+    of_ann, of_bob, _ = read_definitions(json.dumps(document).encode(), virtual_host=None, policies=None).omissions
+    assert of_ann.commands[0] == "logcluster acl add User:ann --operation write --topic amqp.orders --deny"
+    assert [command.replace("ann", "bob") for command in of_ann.commands[1:]] == list(of_bob.commands)
+
+
 def test_names_stay_single_words_in_commands():
     (command,) = user_omission(Item("", {"name": "--x; rm $y", "tags": "management, administrator"})).commands
     assert shlex.split(command)[3:] == ["--superuser", "--", "--x; rm $y"]
