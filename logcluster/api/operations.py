@@ -157,6 +157,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
     },
     "logcluster.internal.v1.LightQueueService": {
         "PublishToLightQueues": Operation.ACT_AS_NODE,
+        "EndLightTransaction": Operation.ACT_AS_NODE,
         "CountLightQueue": Operation.ACT_AS_NODE,
     },
     "logcluster.internal.v1.LeaderLeaseService": {

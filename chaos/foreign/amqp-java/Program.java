@@ -16,7 +16,9 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
 import org.springframework.amqp.AmqpRejectAndDontRequeueException;
 import org.springframework.amqp.core.AnonymousQueue;
 import org.springframework.amqp.core.BindingBuilder;
@@ -45,6 +47,7 @@ public class Program {
         try {
             if (arguments.length > 1) {
                 spring(arguments[0]);
+                transactedListener(arguments[0]);
             } else {
                 plain(arguments[0]);
             }
@@ -164,6 +167,40 @@ public class Program {
         channel.basicPublish("", "orders", null, "committed".getBytes(UTF_8));
         channel.txCommit();
         observed.put("transaction", text(channel.basicGet("orders", true).getBody()));
+    }
+
+    /** A listener that acknowledges a transfer and books both sides. Its commits fail until the credit has room. */
+    static void transactedListener(String url) throws Exception {
+        CachingConnectionFactory factory = new CachingConnectionFactory(URI.create(url));
+        RabbitAdmin admin = new RabbitAdmin(factory);
+        admin.declareQueue(new Queue("transfers"));
+        admin.declareQueue(new Queue("debits"));
+        admin.declareQueue(
+                QueueBuilder.durable("credits").maxLength(1L).overflow(QueueBuilder.Overflow.rejectPublish).build());
+        RabbitTemplate template = new RabbitTemplate(factory);
+        template.setChannelTransacted(true);
+        template.convertAndSend("credits", "earlier");
+        template.convertAndSend("transfers", "transfer");
+
+        CountDownLatch attempts = new CountDownLatch(2);
+        SimpleMessageListenerContainer container = new SimpleMessageListenerContainer(factory);
+        container.setQueueNames("transfers");
+        container.setChannelTransacted(true);
+        container.setMessageListener(message -> {
+            template.convertAndSend("debits", "debit");
+            template.convertAndSend("credits", "credit");
+            attempts.countDown();
+        });
+        container.start();
+        observed.put("retried", attempts.await(TIMEOUT_MS, TimeUnit.MILLISECONDS));
+        template.receive("credits");
+        while (admin.getQueueInfo("credits").getMessageCount() == 0) {
+            Thread.sleep(50);
+        }
+        container.stop();
+        observed.put("debits", admin.getQueueInfo("debits").getMessageCount());
+        observed.put("transfers", admin.getQueueInfo("transfers").getMessageCount());
+        factory.destroy();
     }
 
     static void spring(String url) throws Exception {

@@ -48,4 +48,7 @@ def test_spring_amqp(gateway_url: str) -> None:
         "confirmed": True,
         "returned": 312,
         "broadcast": "heard",
+        "retried": True,
+        "debits": 1,
+        "transfers": 0,
     }
