@@ -50,7 +50,7 @@ class CatalogComponent(Component):
             pauses=context.lifecycle.pauses,
             failure_grace_ms=context.config.queues.failure_grace_ms,
             refuses_connections=self._refuses_connections,
-            change_metadata=self._change_metadata,
+            change_metadata=self.change_metadata,
             count_letters=lambda queue: self.count_letters(queue),  # noqa: PLW0108
         )
         self._runtime = context.components.require(CoordinatorStore).runtime(CatalogCoordinator(), CatalogRecordCodec())
@@ -89,7 +89,8 @@ class CatalogComponent(Component):
     async def _refuses_connections(self, broker: BrokerRegistration) -> bool:
         return await call_roll(self._context.channels, broker, leader_id=self._context.node_id) == "refused"
 
-    async def _change_metadata(self, request: AdminRequest) -> AdminResult:
+    async def change_metadata(self, request: AdminRequest) -> AdminResult:
+        """Send a request to the controller, and repeat it if its outcome is unknown."""
         return await self._context.controller_client.call(
             lambda channel, timeout_s: send(channel, request, timeout_s=timeout_s), retry_unknown=True
         )

@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from logcluster.api.consume_service import ConsumeServicer
 from logcluster.api.light_queue_service import LightQueueServicer
-from logcluster.broker.coordinators.schedules.calls import schedule_records
+from logcluster.broker.coordinators.schedules.calls import count_pending, schedule_records
 from logcluster.broker.peers import Peers
-from logcluster.broker.relay.carriers import LaneCarrier
+from logcluster.broker.relay.carriers import Carrier, LaneCarrier
 from logcluster.broker.relay.consuming.durable import DurableConsuming
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.broker.relay.dead_letters import DROP_CAUSES
+from logcluster.broker.relay.fenced_owners import FencedOwners
+from logcluster.broker.relay.quorum_priorities import PrioritizingCarrier, QuorumPriorities
 from logcluster.broker.relay.relay import BrokerRelay, RelayEnvironment
 from logcluster.broker.relay.transaction_ids import TransactionIds
 from logcluster.broker.requests.route_rights import RouteRights
 from logcluster.core.amqp.delays import letter_of
+from logcluster.core.metadata.named_queues import is_named_queue
 from logcluster.metrics.exposition import Sink
+from logcluster.model.errors import QueueNotFound, UnknownTopicId
 from logcluster.model.ids import TopicId
-from logcluster.model.routing.entries import NamedQueue
+from logcluster.model.routing.entries import NamedQueue, is_resource_name
+from logcluster.model.routing.holding import is_holding_topic
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
@@ -43,10 +49,14 @@ class RelayComponent(Component):
         self._context = context
         catalog, queues = context.components.require(CatalogComponent).catalog, context.components.require(Queues)
         self._scope = TaskScope("relay", on_fault=context.on_fault)
+        peers = Peers(context.channels, broker_id=context.node_id, clock=context.clock)
+        schedules = context.components.require(Schedules)
+        schedules.check_not_deleted = self._check_not_deleted
         self.consuming = DurableConsuming(
             Environment(
                 broker_id=context.node_id,
                 incarnation_id=context.incarnation_id,
+                count_delayed=partial(count_pending, schedules.host, peers),
                 pauses=context.lifecycle.pauses,
                 failure_grace_ms=context.config.queues.failure_grace_ms,
                 may_be_fenced=context.lifecycle.may_be_fenced,
@@ -62,14 +72,28 @@ class RelayComponent(Component):
             )
         )
         self._rights = RouteRights(context.access, catalog.view)
-        peers = Peers(context.channels, broker_id=context.node_id, clock=context.clock)
+        owners = FencedOwners(
+            catalog, session_timeout_ms=context.config.broker.session_timeout_ms, clock=context.clock, scope=self._scope
+        )
+        change_metadata = context.components.require(CatalogComponent).change_metadata
+        priorities = QuorumPriorities(change_metadata, metadata=context.loader, scope=self._scope)
+
+        def carrier_for(transactional_id: str) -> Carrier:
+            lane = LaneCarrier(
+                context.channels,
+                context.produce,
+                broker_id=context.node_id,
+                transactional_id=transactional_id,
+                on_refused=owners.on_refused,
+            )
+            return PrioritizingCarrier(lane, priorities)
+
         environment = RelayEnvironment(
             catalog=catalog,
             broker_id=context.node_id,
             incarnation_id=context.incarnation_id,
-            carrier_for=lambda transactional_id: LaneCarrier(
-                context.channels, context.produce, broker_id=context.node_id, transactional_id=transactional_id
-            ),
+            carrier_for=carrier_for,
+            fenced_owners=owners,
             transaction_ids=TransactionIds(
                 context.components.require(Transactions).host,
                 peers,
@@ -80,7 +104,7 @@ class RelayComponent(Component):
                 scope=self._scope,
             ),
             peers=peers,
-            schedule=partial(schedule_records, context.components.require(Schedules).host, peers),
+            schedule=partial(schedule_records, schedules.host, peers),
             metadata=context.loader,
             producer_ids=context.producer_ids,
             pools=context.pools,
@@ -106,6 +130,22 @@ class RelayComponent(Component):
 
     async def _count_letters(self, queue: NamedQueue) -> int:
         return (await self.relay.dependents(queue, checks_brokers=False)).letter_count
+
+    async def _check_not_deleted(self, topic: str) -> None:
+        """Only an AMQP queue has deletions with `if-empty`. Its leader answers a count after such a deletion."""
+        image = self._context.image()
+        if not is_resource_name(topic) or is_holding_topic(topic):
+            return
+        if (topic_id := image.topic_ids.get(topic)) is not None:
+            if not is_named_queue(image, topic):
+                return
+            catalog = self._context.components.require(CatalogComponent).catalog
+            await catalog.ready()
+            if (queue := catalog.view.queue_of_topic(topic_id)) is not None:
+                with suppress(QueueNotFound):
+                    await self.relay.count(queue)
+                    return
+        raise UnknownTopicId(f"the queue of topic {topic!r} was deleted")
 
     def add_services(self, server: RpcServer) -> None:
         servicer = LightQueueServicer(self.relay.light_queues)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from logcluster.api.schedule_service import ScheduleServicer
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
 from logcluster.broker.coordinators.schedules.dispatcher import ScheduleDispatcher
@@ -27,7 +29,10 @@ class Schedules(Component):
 
     Attributes:
         dispatcher: appends due records to their partitions.
+        check_not_deleted: see `ScheduleRequests`. Set by the relay, which is built later.
     """
+
+    check_not_deleted: Callable[[str], Awaitable[None]]
 
     def __init__(self, context: NodeContext) -> None:
         self._context = context
@@ -76,7 +81,11 @@ class Schedules(Component):
     def add_services(self, server: RpcServer) -> None:
         context = self._context
         requests = ScheduleRequests(
-            self.host, access=context.access, quotas=context.quotas, storage=context.storage_quotas
+            self.host,
+            access=context.access,
+            quotas=context.quotas,
+            storage=context.storage_quotas,
+            check_not_deleted=self.check_not_deleted,
         )
         recurring = RecurringRequests(
             self.recurring, access=context.access, quotas=context.quotas, storage=context.storage_quotas

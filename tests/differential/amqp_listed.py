@@ -94,10 +94,21 @@ def dropped_priority(pair):
     pair.call("basic_get", queue="q")
 
 
-@listed("Quorum queues: priorities", "priority: RabbitMQ 5, logcluster 4")
+@listed("Quorum queues: priorities", "priority: RabbitMQ 3, logcluster 4")
 def quorum_priority(pair):
-    _fill(pair, "quorum", {}, {"priority": 4}, {"priority": 5})
+    _fill(pair, "quorum", {}, {"priority": 3}, {"priority": 4})
     pair.call("basic_get", queue="q")
+
+
+@listed("A commit that a queue refuses", "q/message_count: RabbitMQ 1, logcluster 0")
+def refused_commit(pair):
+    declare(pair, "q", "classic")
+    declare(pair, "full", "classic", {"x-max-length": 0, "x-overflow": "reject-publish"})
+    pair.call("tx_select")
+    for queue in ("q", "full"):
+        pair.publish("", queue)
+    pair.call("tx_commit")
+    pair.settle(("q",))
 
 
 @listed("Quorum queues: delivery limit", "dead/message_count: RabbitMQ 1, logcluster 0")

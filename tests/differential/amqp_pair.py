@@ -47,6 +47,8 @@ class _Client:
         self._channel.confirm_delivery()
 
     def call(self, method, arguments):
+        if method == "tx_select":  # the usual channel confirms, which excludes transactions
+            self._channel = self.connection.channel()
         if method == "basic_consume":
             arguments = {**arguments, "on_message_callback": lambda _, *parts: self.deliveries.append(_message(*parts))}
         try:

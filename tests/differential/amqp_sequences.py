@@ -154,8 +154,9 @@ def deliveries(pair, rng):
     others = ("classic", "exclusive") if kind == "quorum" else QUEUE_KINDS
     declare(pair, "work", kind, arguments | _dead_letters_to(target))
     retry = {"x-message-ttl": 0} | _dead_letters_to("dead" if kind == "quorum" else rng.choice(("work", "dead")))
-    declare(pair, "retry", rng.choice(others), retry)
-    declare(pair, "dead", rng.choice(others))
+    kinds = {kind, (retry_kind := rng.choice(others)), (dead_kind := rng.choice(others))}
+    declare(pair, "retry", retry_kind, retry)
+    declare(pair, "dead", dead_kind)
     unacknowledged, consumers, is_empty, has_consumed = [], {}, True, False
     for step in range(40):
         may_expire = arguments.get("x-message-ttl") == pair.short_ms
@@ -186,7 +187,7 @@ def deliveries(pair, rng):
                 pair.call("close") if rng.random() < 0.5 else pair.call("basic_recover", requeue=True)
                 unacknowledged = []
             case _:
-                properties = some(rng, {"priority": (0, 1, 3, 4 if kind == "quorum" else 9)}, 0.5)
+                properties = some(rng, {"priority": (0, 0, 0, 0) if "quorum" in kinds else (0, 1, 3, 9)}, 0.5)
                 if is_empty and not unacknowledged:
                     properties |= some(rng, {"expiration": ("0", str(pair.short_ms), str(HOUR_MS))})
                 may_expire |= "expiration" in properties

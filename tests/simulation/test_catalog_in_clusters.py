@@ -352,7 +352,7 @@ def test_changes_that_would_break_a_queue_are_refused():
             lambda: admin.queues.delete("amqp.q"),
             # The late request of a coordinator that was deleting an earlier queue of this name.
             lambda: first.machine.process.spawn(
-                first.context.components.require(CatalogComponent)._change_metadata(
+                first.context.components.require(CatalogComponent).change_metadata(
                     AlterGroupConfig(group="amqp.q", set_values={}, unset_keys=tuple(GROUP_CONFIG_KEYS))
                 ),
                 name="late",

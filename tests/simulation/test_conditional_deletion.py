@@ -166,7 +166,7 @@ def test_a_deletion_with_an_unknown_outcome_is_logged(monkeypatch):
 
 
 def test_a_message_that_the_next_leader_acknowledges_prevents_the_deletion(monkeypatch):
-    original, is_published = CatalogComponent._change_metadata, asyncio.Event()
+    original, is_published = CatalogComponent.change_metadata, asyncio.Event()
 
     async def change_metadata(self, request):
         if isinstance(request, DeleteTopics):
@@ -188,7 +188,7 @@ def test_a_message_that_the_next_leader_acknowledges_prevents_the_deletion(monke
             await deletion
         assert await scene.count(coordinator) == (1, 0, 0)
 
-    monkeypatch.setattr(CatalogComponent, "_change_metadata", change_metadata)
+    monkeypatch.setattr(CatalogComponent, "change_metadata", change_metadata)
     play(script)
 
 
@@ -201,6 +201,20 @@ def test_a_delayed_message_that_arrives_during_the_count_prevents_the_deletion(m
             await producer.send(scene.queue.topic, b"kept", delay_ms=60_000)
         with pytest.raises(PreconditionFailed, match="not empty"):
             await deletion
+
+    play(script, brokers=1)
+
+
+def test_no_delayed_message_is_acknowledged_while_an_empty_queue_is_being_deleted(monkeypatch):
+    async def script(scene):
+        await scene.declare()
+        async with scene.client.producer() as producer:
+            delay_the_catalog(monkeypatch)
+            deletion = await start_deletion(scene, if_empty=True)
+            with pytest.raises(LogClusterError):
+                await producer.send(scene.queue.topic, b"refused", delay_ms=60_000)
+        await deletion
+        assert not scene.exists(0)
 
     play(script, brokers=1)
 

@@ -97,11 +97,22 @@ def light_name(queue: NamedQueue) -> light_queues_pb2.LightQueueName:
 
 
 class LaneCarrier:
-    """Appends to this broker's partitions directly, and reaches other brokers over the lane, without a task."""
+    """Appends to this broker's partitions directly, and reaches other brokers over the lane, without a task.
+
+    Args:
+        on_refused: is told of each light queue whose broker refuses connections.
+    """
 
     def __init__(
-        self, channels: Channels, produce: ProduceHandler, *, broker_id: int, transactional_id: str = ""
+        self,
+        channels: Channels,
+        produce: ProduceHandler,
+        *,
+        broker_id: int,
+        transactional_id: str = "",
+        on_refused: Callable[[NamedQueue], None] = lambda _: None,
     ) -> None:
+        self._on_refused = on_refused
         self.transactional_id = transactional_id
         self._channels = channels
         self._produce = produce
@@ -130,7 +141,19 @@ class LaneCarrier:
         request = _light_request(parcels) if is_light else _produce_request(parcels)
         request.transactional_id = self.transactional_id
         call = method(request, timeout=ATTEMPT_TIMEOUT_MS / 1000)
-        call.add_done_callback(partial(_report, results, len(parcels), is_light, broker.is_fenced))
+        call.add_done_callback(partial(_report, results, len(parcels), is_light))
+        if is_light and broker.is_fenced:
+            call.add_done_callback(partial(self._note_refusal, [parcel.queue for parcel in parcels]))
+
+    def _note_refusal(self, queues: Sequence[Target], call: Any) -> None:
+        if call.cancelled():
+            return
+        try:
+            call.result()
+        except grpc.aio.AioRpcError as error:
+            for queue in queues if is_connection_refused(error) else ():
+                assert isinstance(queue, NamedQueue)
+                self._on_refused(queue)
 
     def _method(self, broker: BrokerRegistration, is_light: bool) -> Any:
         channel = self._channels.channel(Endpoint(broker.host, broker.lane_port))
@@ -164,16 +187,14 @@ def _light_request(parcels: Sequence[Parcel]) -> light_queues_pb2.PublishToLight
     return request
 
 
-def _report(results: Results, count: int, is_light: bool, is_fenced: bool, call: Any) -> None:
+def _report(results: Results, count: int, is_light: bool, call: Any) -> None:
     if call.cancelled():
         results([Disconnected("the connection to the broker was closed")] * count)
         return
     try:
         response = call.result()
     except grpc.aio.AioRpcError as error:
-        # Light queues end with their process. The catalog lists them for a while longer, in case it is only cut off.
-        has_exited = is_light and is_fenced and is_connection_refused(error)
-        results([None if has_exited else error_from_rpc(error)] * count)
+        results([error_from_rpc(error)] * count)
         return
     acks = response.acks if is_light else response.partitions
     results([error_from_detail(ack.error) if ack.HasField("error") else None for ack in acks])

@@ -17,6 +17,7 @@ from logcluster.broker.peers import Peers, RetryPolicy
 from logcluster.broker.relay.carriers import Carrier, light_name
 from logcluster.broker.relay.dead_letters import DeadLetterRouter, MakeLetter
 from logcluster.broker.relay.delaying import DelayedPublisher
+from logcluster.broker.relay.fenced_owners import FencedOwners
 from logcluster.broker.relay.light_queues import LightQueues, light_key, not_found
 from logcluster.broker.relay.pacing import Pacing
 from logcluster.broker.relay.ports import (
@@ -78,6 +79,7 @@ class RelayEnvironment:
     catalog: Catalog
     carrier_for: Callable[[str], Carrier]
     """Returns a carrier for a transactional ID, which may be empty."""
+    fenced_owners: FencedOwners
     transaction_ids: TransactionIds
     peers: Peers
     schedule: Callable[[ScheduleRecordsRequest, int], Awaitable[None]]
@@ -182,6 +184,7 @@ class BrokerRelay:
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         """See `MetadataPublisher`."""
+        self._environment.fenced_owners.follow(image)
         for publisher in self._publishers:
             publisher.on_metadata(image, delta)
         self._transactions.ids.on_metadata(image, delta)
@@ -398,8 +401,8 @@ class BrokerRelay:
     def _is_gone(self, queue: NamedQueue) -> bool:
         image = self._metadata.image
         if queue.owner is not None and is_reply_queue(queue):
-            broker = image.brokers.get(queue.owner.broker_id)
-            return broker is None or broker.is_fenced
+            broker_id = queue.owner.broker_id
+            return broker_id not in image.brokers or self._environment.fenced_owners.is_overdue(broker_id)
         view = self._catalog.view
         listed = view.queue_of_topic(queue.topic_id) if queue.topic_id else view.queue(queue.virtual_host, queue.name)
         if listed is not None and listed.id == queue.id:

@@ -13,6 +13,7 @@ from typing import Final
 
 from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.metadata.pauses import PauseDetector, late_request
+from logcluster.broker.relay.consuming.deletion import check_none_delayed
 from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOptions, Fetcher, Receiver, Relay, Transaction
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import AuditRecord, audited, log_change, log_failed_change
@@ -199,6 +200,11 @@ class RoutingSession:
             raise ReservedName(f"queue name '{name}' contains reserved prefix '{RESERVED_PREFIX}*'")
         if is_exclusive and self.owner is None:
             raise PreconditionFailed("only a connection can declare an exclusive queue", hint="")
+        if is_exclusive and arguments.get("x-queue-type") == "quorum":
+            raise PreconditionFailed(
+                f"invalid property 'exclusive-owner' for quorum queue '{name}': an exclusive queue is not replicated",
+                hint="",
+            )
         name = name or f"{RESERVED_PREFIX}gen-{self._environment.random_id().hex()}"
         self._check(Operation.DESCRIBE_TOPIC if exists else Operation.CREATE_TOPIC, name)
         wanted = NamedQueue(
@@ -250,12 +256,10 @@ class RoutingSession:
         try:
             queue = self._find_usable_queue(name)
             if if_empty and queue.topic_id is not None:
-                await self._check_none_delayed(queue)
+                await check_none_delayed(queue, self._environment.count_delayed)
                 await self._relay.await_transactions(queue, refusal=f"queue '{name}' was not deleted")
             dependents = await self._relay.dependents(queue, checks_brokers=if_unused)
             counts = await self._relay.count(queue)
-            if if_empty:  # again, because those calls can take seconds, and the leader cannot keep such messages out
-                await self._check_none_delayed(queue)
         except QueueNotFound:
             return 0
         await self._catalog.ready()
@@ -272,7 +276,7 @@ class RoutingSession:
             hint = (
                 "" if counts.ready_count else "it has unacknowledged messages, or dead letters that wait for a target"
             )
-            raise self._not_empty(name, hint)
+            raise PreconditionFailed(f"queue '{name}' in vhost '{self.virtual_host}' not empty", hint=hint)
         if queue.owner is None:
             self._environment.quotas.changing(self.caller, 1)
         with self._audited("delete_named_queue", name, is_skipped=queue.owner is not None, messages=counts.ready_count):
@@ -280,13 +284,6 @@ class RoutingSession:
                 await self._relay.delete_if(queue, empty=if_empty, unused=if_unused)
             await self._catalog.delete_queue(queue, self.owner)
         return counts.ready_count
-
-    async def _check_none_delayed(self, queue: NamedQueue) -> None:
-        if queue.topic_id is not None and await self._environment.count_delayed(queue.topic, queue.topic_id):
-            raise self._not_empty(queue.name, "it has delayed messages; `logcluster schedule ls` shows them")
-
-    def _not_empty(self, name: str, hint: str) -> PreconditionFailed:
-        return PreconditionFailed(f"queue '{name}' in vhost '{self.virtual_host}' not empty", hint=hint)
 
     async def purge(self, name: str) -> int:
         """Remove a queue's ready messages, and return their number. Whoever may consume them may do this."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence, Sized
+from collections.abc import Awaitable, Callable, Sequence, Sized
 from typing import Protocol
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, as_seen_by
@@ -69,9 +69,22 @@ class ScheduleHost(Protocol):
 
 
 class ScheduleRequests:
-    """Authorizes and runs schedule requests. Every method raises what `Access.check` and the host's method raise."""
+    """Authorizes and runs schedule requests. Every method raises what `Access.check` and the host's method raise.
 
-    def __init__(self, host: ScheduleHost, *, access: Access, quotas: Quotas, storage: StorageQuotas) -> None:
+    Args:
+        check_not_deleted: waits for a deletion that a topic's leader has begun, and raises if it has succeeded.
+    """
+
+    def __init__(
+        self,
+        host: ScheduleHost,
+        *,
+        access: Access,
+        quotas: Quotas,
+        storage: StorageQuotas,
+        check_not_deleted: Callable[[str], Awaitable[None]],
+    ) -> None:
+        self._check_not_deleted = check_not_deleted
         self._host = host
         self._access = access
         self._quotas = quotas
@@ -117,6 +130,7 @@ class ScheduleRequests:
                 filter_headers(record, header_filter)
         author = author if caller.is_node else self._access.author_of(caller)
         await self._host.schedule(partition, schedules, author=author, timeout_ms=timeout_ms)
+        await self._check_not_deleted(partition.topic)
         await self._quotas.hold(self._quotas.produced(caller, size_bytes), time_remaining_s())
 
     async def cancel(

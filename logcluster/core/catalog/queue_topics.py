@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from logcluster.core.catalog.cloud_entries import CloudEntry
+from logcluster.core.catalog.equivalence import queue_type_of
 from logcluster.core.metadata.former_ttls import FORMER_TTLS_KEY, with_former_ttl
 from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY
 from logcluster.core.metadata.image import MetadataImage, TopicImage
@@ -19,6 +20,9 @@ SEGMENT_SIZE_BYTES: Final = 16 << 20
 _ADJUSTABLE_TOPIC_KEYS: Final = ("queue.delete.finished", "retention.ms", "segment.bytes")
 _OPTIONAL_TOPIC_KEYS: Final = ("queue.bytes.max", "queue.length.max", "queue.message.ttl.ms", "queue.overflow")
 DELIVERY_COUNT_MAX: Final = 2**31 - 1
+PRIORITY_MAX_KEY: Final = "queue.priority.max"
+QUORUM_PRIORITY_MAX: Final = 31
+"""As in RabbitMQ 4.3."""
 _FIFO_DELETE_DELAY_MS: Final = 300_000
 """A new leader finds the de-duplication IDs of the last five minutes in the log."""
 
@@ -71,6 +75,11 @@ def sparing_settings(queue: NamedQueue, config: Mapping[str, str], now_ms: int) 
     return {FORMER_TTLS_KEY: with_former_ttl(config.get(FORMER_TTLS_KEY, ""), old_ms, now_ms)}
 
 
+def ranks_on_demand(queue: NamedQueue) -> bool:
+    """Whether the relay sets the group's highest priority, once the queue receives a message with one."""
+    return queue_type_of(queue) == "quorum" and queue.owner is None and not queue.options.priority_max
+
+
 def group_settings(queue: NamedQueue) -> dict[str, str]:
     options = queue.options
     count_limit = DELIVERY_COUNT_MAX if options.delivery_limit is None else options.delivery_limit + 1
@@ -79,15 +88,16 @@ def group_settings(queue: NamedQueue) -> dict[str, str]:
         "queue.redelivery": "plain",
         "queue.in.flight.max": str(QUEUE_IN_FLIGHT_COUNT_MAX),
         "queue.delivery.count.limit": str(min(count_limit, DELIVERY_COUNT_MAX)),
-        "queue.priority.max": str(options.priority_max),
         "queue.end.action": action,
         "queue.expired.action": action,
     }
+    if not ranks_on_demand(queue):
+        settings[PRIORITY_MAX_KEY] = str(options.priority_max)
     if isinstance(queue, CloudEntry):
         attributes = queue.attributes
         settings["queue.end.action"] = "dead-letter"
         settings["queue.order.by.key"] = "true" if attributes.is_fifo else "false"
-        settings["queue.priority.max"] = str(PRIORITY_COUNT if attributes.has_priorities else 0)
+        settings[PRIORITY_MAX_KEY] = str(PRIORITY_COUNT if attributes.has_priorities else 0)
         if attributes.redrive is not None:
             settings["queue.delivery.count.limit"] = str(attributes.redrive.receive_count_max)
             settings[DEAD_LETTER_TOPIC_KEY] = TOPIC_PREFIX + attributes.redrive.queue

@@ -27,7 +27,7 @@ TTL, LIMIT, TARGET = "queue.message.ttl.ms", "queue.delivery.count.limit", "queu
 
 
 def change_metadata(cluster, request):
-    return cluster.on(0, cluster.nodes[0].node.components.require(CatalogComponent)._change_metadata(request))
+    return cluster.on(0, cluster.nodes[0].node.components.require(CatalogComponent).change_metadata(request))
 
 
 def test_concurrent_alterations_reach_every_broker_and_do_not_look_like_deletions():

@@ -181,7 +181,7 @@ def servicers(access: Access) -> dict[str, Any]:
             turns=LoopBudget(),
         ),
         "ScheduleService": ScheduleServicer(
-            ScheduleRequests(beyond, access=access, quotas=beyond, storage=beyond),
+            ScheduleRequests(beyond, access=access, quotas=beyond, storage=beyond, check_not_deleted=beyond),
             RecurringRequests(beyond, access=access, quotas=beyond, storage=beyond),
         ),
         "TransactionService": TransactionServicer(

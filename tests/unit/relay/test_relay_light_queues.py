@@ -143,14 +143,16 @@ def test_a_reply_queue_is_reachable_only_in_its_virtual_host_and_while_it_exists
 
 
 @pytest.mark.parametrize(("fault", "is_confirmed"), [("crash", True), ("pause", False)])
-def test_only_a_broker_that_may_return_delays_the_confirms_for_its_queues(fault, is_confirmed):
+def test_only_a_broker_that_refuses_connections_loses_its_queues_early(fault, is_confirmed):
     async def scenario(cluster):
         queue = await cluster.declare("events", owner_id=2)
         cluster.nodes[2].keep_down = True
         getattr(cluster.nodes[2], fault)()
         (confirmation,) = cluster.publish(0, queue, [1])
-        await cluster.world.sleep_ms(5_000)
-        assert cluster.catalog(0).view.queue("/", "events") is not None
+        await cluster.world.sleep_ms(4_000)
+        assert not confirmation.done()
+        await cluster.world.sleep_ms(4_000)
+        assert (cluster.catalog(0).view.queue("/", "events") is None) == is_confirmed
         assert (confirmation.done() and confirmation.result() is None) == is_confirmed
 
     Relays().run(scenario)

@@ -3,23 +3,40 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 
 from logcluster.broker.relay.consuming.environment import Environment
 from logcluster.broker.relay.consuming.lifetimes import RETRY_MS
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import LogClusterError, PreconditionFailed
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.runtime.event_log import get_logger
 
 log = get_logger("relay")
 
 
+async def check_none_delayed(queue: NamedQueue, count_delayed: Callable[[str, bytes], Awaitable[int]]) -> None:
+    """Raise `PreconditionFailed` if the schedule coordinator has records for a queue."""
+    if queue.topic_id is not None and await count_delayed(queue.topic, queue.topic_id):
+        raise PreconditionFailed(
+            f"queue '{queue.name}' in vhost '{queue.virtual_host}' not empty",
+            hint="it has delayed messages; `logcluster schedule ls` shows them",
+        )
+
+
 async def delete_as_leader(
-    queue: NamedQueue, leadership: Leadership, environment: Environment, *, unused_reason: str = ""
+    queue: NamedQueue,
+    leadership: Leadership,
+    environment: Environment,
+    *,
+    if_empty: bool = False,
+    unused_reason: str = "",
 ) -> None:
     """Delete a queue, unless it has a newer leader. It takes no message or worker until that has certainly failed.
 
     Args:
+        if_empty: keep it if it has delayed records. One that is stored after that check is not confirmed, because its
+            coordinator then waits for this deletion.
         unused_reason: why the leader deletes it without a request, for the log.
 
     Cancellation: the deletion continues. Deleting the topic cancels the task that serves the queue.
@@ -35,6 +52,12 @@ async def delete_as_leader(
         return None
 
     async def delete() -> LogClusterError | None:
+        try:
+            if if_empty:
+                await check_none_delayed(queue, environment.count_delayed)
+        except LogClusterError as refusal:
+            leadership.is_being_deleted = False
+            return refusal
         error = await attempt()
         if error is None:
             return None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from logcluster.broker.catalog.ports import Catalog
@@ -25,6 +25,8 @@ class Environment:
     incarnation_id: bytes
     failure_grace_ms: int
     may_be_fenced: Callable[[], bool]
+    count_delayed: Callable[[str, bytes], Awaitable[int]]
+    """Counts the delayed records of a queue, given its topic and topic ID."""
     pauses: PauseDetector
     catalog: Catalog
     queues: LocalQueues

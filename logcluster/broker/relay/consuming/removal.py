@@ -157,7 +157,7 @@ class Removal:
             raise PreconditionFailed(f"{name} not empty", hint="")
         if if_unused and self._is_in_use():
             raise PreconditionFailed(f"{name} in use", hint="")
-        await delete_as_leader(self._queue, self._leadership, self._environment)
+        await delete_as_leader(self._queue, self._leadership, self._environment, if_empty=if_empty)
         raise QueueNotFound
 
     async def _delete(self, reason: str, *, letters_wait_ms: int = 0) -> None:

@@ -113,11 +113,7 @@ class Connection:
 
     def _confirmed(self, copy: Copy, confirmation: Confirmation) -> None:
         error = confirmation.result()
-        owner, node = copy.queue.owner, self.shared.world.nodes[self.broker_id].node
-        broker = node.loader.image.brokers.get(owner.broker_id) if owner is not None and node is not None else None
-        # A fenced broker that refuses connections counts as gone, although its clients may run a moment longer.
-        if broker is None or not broker.is_fenced:
-            self.shared.book.confirmed(copy, error)
+        self.shared.book.confirmed(copy, error)
         self.shared.ledger.count("routing.publish", "ok" if error is None else type(error).__name__)
 
     async def consume(self, name: str, options: ConsumerOptions) -> tuple[Inbox, Consumer]:
