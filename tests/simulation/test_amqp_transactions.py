@@ -137,6 +137,44 @@ def test_a_commit_outlasts_the_death_of_another_broker(victim, tmp_path, monkeyp
     script(tmp_path, monkeypatch)
 
 
+@pytest.mark.parametrize("arguments", [{}, {"x-max-priority": 5}], ids=["plain", "priorities"])
+def test_messages_from_a_former_leader_are_acknowledged_in_a_commit(arguments, tmp_path, monkeypatch):
+    @with_pools(brokers=3)
+    async def script(scene):
+        first = await scene.connect("bob")
+        await first.declare("jobs", arguments=arguments)
+        for size in range(1, 6):
+            assert await first.is_stored("jobs", size, priority=size)
+        leader_id = scene.nodes[0].node.context.image().topic_by_name("amqp.jobs").partitions[0].leader_id
+        ann = await transactional(scene, (leader_id + 1) % 3)
+        taken = [await get(ann, "jobs", no_ack=False) for _ in range(3)]
+        scene.nodes[leader_id].crash()
+        ann.send(Basic.Ack(2, multiple=True), Basic.Reject(3, requeue=True))
+        ann.publish("jobs", 9)
+        await ann.call(Tx.CommitOk, Tx.Commit())
+        assert sorted(await drain(ann, "jobs")) == sorted({1, 2, 3, 4, 5, 9} - set(taken[:2]))
+
+    script(tmp_path, monkeypatch)
+
+
+@with_pools(brokers=3, unconfirmed_messages=2_000_000)
+async def test_a_commit_larger_than_its_share_outlasts_the_deletion_of_a_queue(scene):
+    bob, ann = await scene.connect("bob", 1), await transactional(scene)
+    names = await bob.fan_out(6)
+    await bob.declare("doomed")
+    unreachable = scene.cut_off("doomed")
+    ann.publish("doomed")
+    for _ in range(10):
+        ann.publish("", 100_000, "amq.fanout")
+    ann.send(Basic.Publish(routing_key="nowhere", mandatory=True), ContentHeader(0, 0), Tx.Commit())
+    await scene.world.sleep_ms(1_000)
+    await bob.call(Queue.DeleteOk, Queue.Delete(queue="doomed"))
+    unreachable.clear()
+    for expected in (Basic.Return, ContentHeader, Tx.CommitOk):
+        await ann.call(expected)
+    assert [await bob.declare(name, passive=True) for name in names] == [10] * 6
+
+
 @with_pools(brokers=3)
 async def test_an_unknown_outcome_closes_the_connection(scene):
     ann, bob = await transfer(scene, 0)
