@@ -5,9 +5,10 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from logcluster.client.connections import Connections
+from logcluster.client.group.undecided import UndecidedConsumers
 from logcluster.client.metadata import Metadata
 from logcluster.client.metadata_cache import MetadataCache
 from logcluster.client.open_producers import OpenProducers
@@ -61,6 +62,7 @@ class Context:
     """Shared with the lane connections, so that a request is built and written in one turn of the event loop."""
     standby: Standby | None = None
     """None: a loop that stands still ends memberships."""
+    undecided: UndecidedConsumers = field(default_factory=UndecidedConsumers)
 
     @property
     def origin(self) -> Origin:

@@ -308,24 +308,6 @@ def test_separate_commits_do_not_return_each_other_to_the_start(is_transactional
     play(script, partitions=2)
 
 
-@pytest.mark.parametrize(("interval_ms", "reads", "passed"), [(1_000, 1, 0), (1_000, 2, 1), (None, 2, 0)])
-def test_a_first_transaction_warns_of_records_that_an_abort_cannot_return(caplog, interval_ms, reads, passed):
-    async def script(client):
-        async with (
-            client.producer(transactional_id="x") as producer,
-            client.consumer("t", group="g", auto_commit_interval_ms=interval_ms) as consumer,
-        ):
-            for _ in range(reads):
-                await consumer.read(1)
-            await asyncio.sleep(2)
-            async with producer.transaction(consumer) as transaction:
-                await transaction.abort()
-            assert (await consumer.read(1))[0].offset == passed
-        assert caplog.text.count("before its first transaction") == passed
-
-    play(script)
-
-
 def test_a_record_that_a_handler_seeks_back_to_is_handled_again():
     async def script(client):
         handled = []

@@ -42,7 +42,8 @@ class Deliveries:
         since_ms: when the application received its current records; None while it waits. Other threads read it.
         singly: the records that are processed individually.
         is_transactional: offsets are committed only through transactions.
-        has_committed_records: a commit has passed a record that this consumer delivered.
+        awaits_transaction: returns whether the delivered records may be meant for a first transaction.
+        was_taken_back: whether a failed transaction has ever had records delivered again.
         is_outdated: the application's current records will be delivered again, or belong to another member.
         lost: lost partitions whose records might be part of the next transactional commit.
         lost_count: how often a partition was lost that had sequentially delivered, unprocessed records.
@@ -74,10 +75,13 @@ class Deliveries:
         self._committed: dict[PartitionState, int] = {}
         self._returns: dict[PartitionState, int] = {}
         """Where each partition goes on after an abort: behind what is committed, or where its reading began."""
+        self._origins: dict[PartitionState, int] = {}
+        """Where `_returns` would be without automatic commits, for the partitions whose last commit was one."""
         self._last_offsets: dict[PartitionState, int] = {}
         """Of the last record that was delivered of each partition."""
         self.is_transactional = False
-        self.has_committed_records = False
+        self.awaits_transaction: Callable[[], bool] = lambda: False
+        self.was_taken_back = False
         self.is_outdated = False
         self.lost: set[TopicPartition] = set()
         self.lost_count = 0
@@ -152,10 +156,11 @@ class Deliveries:
 
     def remove(self, state: PartitionState) -> None:
         """The partition is not this consumer's any more: what the application has of it concerns no commit."""
-        if self._has_uncommitted(state) and (self.is_transactional or state in self._unprocessed):
+        if self._has_uncommitted(state) and (self.is_for_transaction or state in self._unprocessed):
             self.lost.add(state.name)
         self.lost_count += state in self._unprocessed
         self._returns.pop(state, None)
+        self._origins.pop(state, None)
         self._last_offsets.pop(state, None)
         self._unprocessed.pop(state, None)
         self._sources.pop((state.topic, state.partition), None)
@@ -252,7 +257,7 @@ class Deliveries:
         if self.pending_take_back is not None:
             self.take_back(self.pending_take_back)
         self.is_outdated = False
-        if self.lost and not self.is_transactional:
+        if self.lost and not self.is_for_transaction:
             self.lost = set()
         self.on_processed()
 
@@ -361,10 +366,15 @@ class Deliveries:
         """What is known to be committed of a partition."""
         return self._committed.get(state)
 
-    def note_committed(self, state: PartitionState, offset: int) -> None:
+    def note_committed(self, state: PartitionState, offset: int, *, is_automatic: bool = False) -> None:
         """The group goes on from `offset` if this consumer does not."""
-        self.has_committed_records |= self._has_uncommitted(state) and offset > self._returns[state]
-        self._committed[state] = self._returns[state] = offset
+        if not is_automatic:
+            self._origins.pop(state, None)
+        elif state in self._returns:
+            self._origins[state] = min(self._returns[state], self._origins.get(state, offset))
+        self._committed[state] = offset
+        if not (is_automatic and self.is_transactional):  # it may have been under way when the transaction began
+            self._returns[state] = offset
 
     def to_commit(self, state: PartitionState) -> int | None:
         """What to commit of a partition; None: nothing that is not committed already."""
@@ -379,7 +389,42 @@ class Deliveries:
 
     def begin_transaction(self) -> None:
         """What was delivered since the last one belongs to this one, and from now on only transactions commit."""
-        self.is_transactional = self._is_in_transaction = True
+        self.become_transactional()
+        self._is_in_transaction = True
+
+    def become_transactional(self) -> None:
+        """The records that only automatic commits have passed belong to the first transaction too."""
+        if not self.is_transactional:
+            self.is_transactional = True
+            for state, offset in self._origins.items():
+                self._returns[state] = min(offset, self._returns.get(state, offset))
+
+    @property
+    def is_for_transaction(self) -> bool:
+        """Whether only a transaction may commit the delivered records."""
+        return self.is_transactional or self.pending_take_back is not None or self.awaits_transaction()
+
+    @property
+    def has_delivered(self) -> bool:
+        """Whether the application has received records."""
+        self.settle()
+        return bool(self._last_offsets or self.lost)
+
+    @property
+    def has_passed_records(self) -> bool:
+        """Whether the application has read on from records that it has not committed itself."""
+        self.settle()
+        for state, last_offset in self._last_offsets.items():
+            first = self._origins.get(state, self._returns.get(state, last_offset + 1))
+            if first <= last_offset and first < (self.commit_limit(state) or 0):
+                return True
+        return False
+
+    def overcommitted(self, state: PartitionState) -> int | None:
+        """Where the partition continues after an abort, if an automatic commit has passed that offset."""
+        offset = self._returns.get(state)
+        is_passed = state in self._origins and offset is not None and offset < self._committed[state]
+        return offset if is_passed else None
 
     def uncommitted(self) -> dict[PartitionState, int]:
         """Where to go on behind all that was delivered, for the partitions in which that is not committed."""
@@ -423,7 +468,7 @@ class Deliveries:
 
     def take_back_unless_retried(self, kept: Mapping[PartitionState, int]) -> None:
         """As `take_back`, when the application asks for more records. Until then, it can still commit these."""
-        self.pending_take_back = kept
+        self.pending_take_back, self.was_taken_back = kept, True
         if self._state is not None:
             self.discard(self._state)  # a loop would go through the buffer without asking
 
@@ -431,6 +476,7 @@ class Deliveries:
         """The partition goes on elsewhere. An abort leads back to its uncommitted records, unless they are gone."""
         if is_gone or not (self._is_in_transaction or self._has_uncommitted(state)):
             self._returns.pop(state, None)
+            self._origins.pop(state, None)
             self._last_offsets.pop(state, None)
 
     def sought(self, state: PartitionState) -> None:

@@ -426,6 +426,7 @@ class Assignment(PartitionSource):
         *,
         timeout_ms: int | None,
         metadata: str = "",
+        is_automatic: bool = False,
     ) -> dict[AssignedPartition, LogClusterError]:
         refused = await self.commits.commit(
             {item: Position(offset, state.epoch_before(offset), metadata) for item, (state, offset) in wanted.items()},
@@ -433,25 +434,33 @@ class Assignment(PartitionSource):
         )
         for item, (state, offset) in wanted.items():
             if item not in refused and self.partitions.get(item) is state:
-                self._deliveries.note_committed(state, offset)
+                self._deliveries.note_committed(state, offset, is_automatic=is_automatic)
         return refused
 
     async def _commit_processed(self, partitions: Iterable[AssignedPartition]) -> None:
-        """Commit what is processed and not committed yet, unless transactions commit it.
+        """Commit what is processed and not committed yet, unless transactions commit it."""
+        if not self._deliveries.is_for_transaction:
+            await self._commit_automatically(partitions, self._deliveries.to_commit)
 
-        A failure is only logged: a partition that is refused is another member's now.
-        """
-        if self._deliveries.is_transactional:
-            return
+    async def undo_automatic_commits(self) -> None:
+        """Move the group back to the records of an aborted first transaction, in case this member ends."""
+        overcommitted = self._deliveries.overcommitted
+        if items := [item for item, state in self.partitions.items() if overcommitted(state) is not None]:
+            await self._commit_automatically(items, overcommitted)
+
+    async def _commit_automatically(
+        self, partitions: Iterable[AssignedPartition], offset_of: Callable[[PartitionState], int | None]
+    ) -> None:
+        """Commit, and only log a failure: a partition that is refused is another member's now."""
         wanted: dict[AssignedPartition, tuple[PartitionState, int]] = {}
         for item in partitions:
             state = self.partitions.get(item)
-            offset = None if state is None else self._deliveries.to_commit(state)
+            offset = None if state is None else offset_of(state)
             if state is not None and offset is not None:
                 wanted[item] = state, offset
         group = self._options.member.group
         try:
-            refused = await self._commit(wanted, timeout_ms=COMMIT_TIMEOUT_MS)
+            refused = await self._commit(wanted, timeout_ms=COMMIT_TIMEOUT_MS, is_automatic=True)
         except LogClusterError as error:
             logger.warning("group %s: offset commit failed: %s", group, error.message)
             return

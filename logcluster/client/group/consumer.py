@@ -12,7 +12,7 @@ import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any
+from typing import Any, Self
 
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import Context
@@ -87,7 +87,12 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
         self.skipped_count = 0
         """The number of records that `process` skipped because their handler failed."""
         self.transactional_offsets = TransactionalOffsets(
-            self._assignment, deliveries, find=self._state, check=self._check_may_take_part
+            self._assignment,
+            deliveries,
+            find=self._state,
+            check=self._check_may_take_part,
+            is_read_here=self._readers.include_current_task,
+            context=self._context,
         )
         return self._assignment
 
@@ -158,7 +163,12 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
             )
         await super()._wait(fetcher, deadline_ms)
 
-    # -- the end -------------------------------------------------------------------------------------------------
+    # -- opening and closing -------------------------------------------------------------------------------------
+
+    async def __aenter__(self) -> Self:
+        await super().__aenter__()
+        self.transactional_offsets.opened()
+        return self
 
     async def __aexit__(
         self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -202,8 +212,11 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
                 if self._fetcher is not None and not self._scope.is_closed:
                     if is_done:
                         self._deliveries.processed()
+                    if is_patient:
+                        self.transactional_offsets.decide()  # after a failure, collected records stay uncommitted
                     await self._assignment.leave()
             finally:
+                self.transactional_offsets.decide()
                 await super().close()
 
     def _end_processing(self, error: LogClusterError) -> None:
@@ -312,6 +325,7 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
                 "`process` cannot be used with a consumer that commits its offsets through transactions",
                 hint="iterate over the consumer instead",
             )
+        self.transactional_offsets.decide()
         letters = self._create_dead_letter_producer()
         failed = FailedRecords(
             on_error,

@@ -31,6 +31,13 @@ class Readers:
             self._tasks = [future for future in futures if isinstance(future, asyncio.Task)]
             self._is_bridged = any(_leaves_loop(callback) for future in futures for callback in _callbacks(future))
 
+    def include_current_task(self) -> bool:
+        """Whether the current task may be the one that works on the current records.
+
+        The blocking client runs each call in a new task.
+        """
+        return asyncio.current_task() in self._tasks or all(task.done() for task in self._tasks)
+
     def have_finished(self) -> bool:
         """Whether the current task made the request or waited for it, and all tasks in between have succeeded."""
         current = asyncio.current_task()

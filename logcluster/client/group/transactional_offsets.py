@@ -7,17 +7,15 @@ transaction. A commit that could put a record into two transactions, or into non
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Mapping
 
+from logcluster.client.context import Context
 from logcluster.client.fetching.deliveries import Deliveries
 from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.assignment import Assignment
 from logcluster.client.records import PartitionKey
-from logcluster.model.errors import InvalidTransactionState, PartitionNotAssigned
+from logcluster.model.errors import InvalidRequest, InvalidTransactionState, PartitionNotAssigned
 from logcluster.model.transactions import Outcome, TransactionIdentity
-
-logger = logging.getLogger("logcluster.client")
 
 
 class TransactionalOffsets:
@@ -26,6 +24,7 @@ class TransactionalOffsets:
     Args:
         find: returns the partition that the application names, or raises `InvalidRequest`.
         check: raises `InvalidRequest` if the consumer cannot take part in a transaction.
+        is_read_here: returns whether the current task loops over the consumer.
     """
 
     def __init__(
@@ -35,6 +34,8 @@ class TransactionalOffsets:
         *,
         find: Callable[[PartitionKey], PartitionState],
         check: Callable[[], None],
+        is_read_here: Callable[[], bool],
+        context: Context,
     ) -> None:
         self._assignment = assignment
         self._deliveries = deliveries
@@ -43,6 +44,58 @@ class TransactionalOffsets:
         self._held_back: dict[PartitionState, int] = {}
         self.are_explicit = False
         """The application has named the offsets of the open transaction."""
+        self._is_read_here = is_read_here
+        self._clock = context.clock
+        self._undecided = context.undecided
+        self._opened_ms = 0
+        self._waits_since_ms: int | None = None
+        deliveries.awaits_transaction = self._awaits_transaction
+
+    # -- before the first transaction; see `undecided` ---------------------------------------------------------------
+
+    def opened(self) -> None:
+        self._opened_ms = self._clock.monotonic_ms()
+        self._undecided.consumers[self] = None
+
+    def decide(self) -> None:
+        """It is known whether transactions commit the offsets, or the consumer is closing."""
+        self._undecided.consumers.pop(self, None)
+
+    def _awaits_transaction(self) -> bool:
+        if self not in self._undecided.consumers or not self._undecided.wait_ms or not self._deliveries.has_delivered:
+            return False
+        now_ms = self._clock.monotonic_ms()
+        if self._waits_since_ms is None:
+            self._waits_since_ms = now_ms
+        return now_ms - self._waits_since_ms < self._undecided.wait_ms
+
+    def ended_without(self, outcome: Outcome) -> None:
+        """The current task has ended a transaction that named no consumer."""
+        if not (self._deliveries.has_delivered and self._is_read_here()):
+            return
+        if outcome == "abort":
+            self.not_added()
+        else:
+            self._deliveries.pending_take_back = None
+            self.decide()
+
+    def check_nothing_skipped(self, aborted_ms: int) -> None:
+        """Refuse a first transaction if one that aborted at that time may have been meant for earlier records.
+
+        `ended_without` has not reached the consumer then, because another client or task reads it.
+        """
+        deliveries = self._deliveries
+        if deliveries.is_transactional or deliveries.was_taken_back or aborted_ms < self._opened_ms:
+            return
+        if deliveries.has_passed_records:
+            self.bind()
+            raise InvalidRequest(
+                "an earlier transaction aborted before `commit_offsets`, and the consumer has read on; its records "
+                "will be delivered again",
+                hint="pass the consumer when the transaction starts: `producer.transaction(consumer)`",
+            )
+
+    # -- transactions ------------------------------------------------------------------------------------------------
 
     def follow_new_transaction(self) -> None:
         """A transaction names the consumer for the first time."""
@@ -57,11 +110,7 @@ class TransactionalOffsets:
             InvalidRequest: it is not open, or in `process`.
         """
         self._check()
-        if self._deliveries.has_committed_records and not self._deliveries.is_transactional:
-            logger.warning(
-                "the consumer has committed records before its first transaction, so an abort does not deliver those "
-                "again; to collect records over several reads, open it with `auto_commit_interval_ms=None`"
-            )
+        self.decide()
         self._deliveries.begin_transaction()
 
     def not_begun(self) -> None:
@@ -69,7 +118,8 @@ class TransactionalOffsets:
 
         What was handed in with the transaction before it does not, while nobody knows how that one ended.
         """
-        self._deliveries.is_transactional = True
+        self.decide()
+        self._deliveries.become_transactional()
         self._deliveries.take_back(self._held_back)
 
     def not_added(self) -> None:
@@ -134,3 +184,5 @@ class TransactionalOffsets:
                 if state in held_back:
                     self._deliveries.note_committed(state, held_back[state])
         self._deliveries.end_transaction(outcome)
+        if outcome == "abort":
+            await self._assignment.undo_automatic_commits()

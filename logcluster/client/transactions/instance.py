@@ -41,6 +41,7 @@ class Instance:
         current: the open transaction.
         doubtful: a transaction whose commit got no response.
         consumers: those that have taken part in its transactions, and whether each has shared one with another.
+        unnamed_abort_ms: when a transaction last aborted without naming a consumer, on the monotonic clock.
         prepared: the prepared records, if the id is a token and the instance has started.
 
     Args:
@@ -52,6 +53,7 @@ class Instance:
         self.current: Transaction[Any, Any] | None = None
         self.doubtful: Transaction[Any, Any] | None = None
         self.consumers: WeakKeyDictionary[TransactionalOffsets, bool] = WeakKeyDictionary()
+        self.unnamed_abort_ms: int | None = None
         self.prepared = pb.PreparedRecords()
         self._is_prepared = is_prepared
         self._timeout_ms = timeout_ms

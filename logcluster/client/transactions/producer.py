@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from types import TracebackType
 from typing import Any, Self
 
@@ -45,11 +46,15 @@ class TransactionalProducer(Producer[Any, Any]):
         except BaseException:
             await self._stop()
             raise
+        self._context.undecided.producers[self] = self._timeout_ms
         return self
 
     async def __aexit__(
         self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        self._context.undecided.producers.pop(self, None)
+        if error is not None and asyncio._get_running_loop() is not None:
+            self._context.undecided.ended_without_consumer("abort")  # records may have been collected for it
         transaction = self._instance.current
         if transaction is not None and not self._context.origin.is_inherited:
             await transaction._abandon()

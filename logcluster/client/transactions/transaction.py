@@ -248,7 +248,8 @@ class Transaction(Producer[Value, Key]):
             TransactionAborted: A partition has moved to another member, or the group coordinator is unreachable. The
                 transaction cannot be committed.
             InvalidTransactionState: The transaction is not open, or the current records belong to an aborted one.
-            InvalidRequest: The consumer has no group, or `offsets` contains an unassigned partition.
+            InvalidRequest: The consumer has no group, or `offsets` contains an unassigned partition. Or the consumer
+                may have passed the records of an earlier transaction that aborted; they are then delivered again.
 
         Cancellation:
             The transaction cannot be committed.
@@ -256,8 +257,11 @@ class Transaction(Producer[Value, Key]):
         self._check_open()
         assert self._identity is not None
         taking_part = self._take_part(consumer)
+        aborted_ms = self._instance.unnamed_abort_ms
         had_offsets, self._has_offsets = self._has_offsets, True
         with self._losing("the transaction cannot be committed: `commit_offsets` was interrupted"):
+            if aborted_ms is not None:
+                taking_part.check_nothing_skipped(aborted_ms)
             has_offsets = await taking_part.commit(self._identity, offsets, metadata=metadata)
         self._has_offsets = had_offsets or has_offsets
 
@@ -561,10 +565,18 @@ class Transaction(Producer[Value, Key]):
             await offsets.ended(outcome)
         if outcome == "abort":
             self._rewind_earlier_consumers()
+        elif self._names_no_consumer:
+            self._context.undecided.ended_without_consumer(outcome)
+
+    @property
+    def _names_no_consumer(self) -> bool:
+        return self._consumer is None and not self._offsets and not self._will_prepare
 
     def _rewind_earlier_consumers(self) -> None:
         """A loop that fails before `commit_offsets` and reads on would otherwise commit past its records."""
-        names_none = self._consumer is None and not self._offsets
+        if names_none := self._names_no_consumer:
+            self._instance.unnamed_abort_ms = self._clock.monotonic_ms()
+            self._context.undecided.ended_without_consumer("abort")
         for offsets, has_shared in self._instance.consumers.items():
             if (names_none or has_shared) and offsets not in self._offsets and not self._will_prepare:
                 offsets.not_added()
