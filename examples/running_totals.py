@@ -19,10 +19,10 @@ async def keep_totals(client: logcluster.Client, *, fail_after: int) -> Counter[
     """Write the customer's new total for each order, resuming from the last committed transaction."""
     totals: Counter[bytes] = Counter()
     async with client.producer(transactional_id="example-totals") as producer:  # fences the previous producer
-        async with client.consumer(TOTALS, start="earliest", until="end", isolation="read_committed") as written:
+        async with client.consumer(TOTALS, start="earliest", until="end") as written:
             async for record in written:
                 totals[record.key or b""] = int(record.value or 0)
-        async with client.consumer(ORDERS, group="example-totals", isolation="read_committed") as orders:
+        async with client.consumer(ORDERS, group="example-totals") as orders:
             while records := await orders.read(100, timeout_ms=2_000):
                 changed = totals.copy()
                 async with producer.transaction(orders) as txn:  # commits totals and offsets atomically

@@ -515,7 +515,7 @@ class Client:
         until: Points | None = None,
         partitions: Sequence[PartitionKey] | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -534,7 +534,7 @@ class Client:
         until: Points | None = None,
         partitions: Sequence[PartitionKey] | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -551,7 +551,7 @@ class Client:
         *topics: str,
         start: Point | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -569,7 +569,7 @@ class Client:
         *topics: str,
         start: Point | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -589,7 +589,7 @@ class Client:
         until: Points | None = None,
         partitions: Sequence[PartitionKey] | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -610,7 +610,8 @@ class Client:
                 `start` applies to partitions without a committed offset, defaults to `"earliest"` and cannot be a
                 mapping.
             until: Where to stop, exclusive, in the same forms as `start`. `"end"` is the end of the log at the time the
-                consumer is opened. By default, the consumer waits for new records. Not allowed in a group.
+                consumer is opened. If a transaction stays open for two more seconds, its partition ends before it, and
+                a warning is logged. By default, the consumer waits for new records. Not allowed in a group.
             partitions: The partitions to read, as numbers or `(topic, number)` pairs. Defaults to all partitions,
                 including those added later. Not allowed in a group.
             max_records: Stop after this many records. By default, there is no limit.

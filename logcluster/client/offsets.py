@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Literal, TypeVar
 
 from logcluster.client.connections import call
@@ -34,6 +34,8 @@ _ISOLATION = {
     "read_committed": data_pb2.ISOLATION_READ_COMMITTED,
 }
 _ATTEMPT_MS_MAX = 5_000
+_TRANSACTION_WAIT_MS = 2_000
+_TRANSACTION_PAUSE_MS = 20
 
 
 def isolation_to_wire(isolation: str) -> data_pb2.Isolation.ValueType:
@@ -79,6 +81,41 @@ async def retry_lookup(attempt: Callable[[int], Awaitable[Result]], context: Con
         if stalls.last_error is not None:  # the caller's own timeout cannot name the cause
             logger.warning("gave up looking up offsets: RemoteStorageUnavailable: %s", stalls.last_error.message)
         raise
+
+
+async def look_up_committed_ends(
+    names: Iterable[TopicPartition], *, context: Context, topic_ids: Mapping[str, bytes] | None = None
+) -> dict[TopicPartition, int]:
+    """Return where a `read_committed` consumer must stop to read everything that has been written until now.
+
+    It waits briefly for open transactions, because partitions learn of a commit only after it has been acknowledged. A
+    partition whose transaction stays open ends before it, which is logged.
+
+    Raises:
+        LogClusterError: a leader could not be asked.
+    """
+
+    async def ends(some: Iterable[TopicPartition], isolation: Isolation) -> dict[TopicPartition, int]:
+        queries: dict[TopicPartition, Query] = dict.fromkeys(some, "latest")
+        return await retry_lookup(
+            lambda left_ms: look_up_offsets(
+                queries, context=context, isolation=isolation, timeout_ms=left_ms, topic_ids=topic_ids
+            ),
+            context,
+        )
+
+    written = await ends(names, "read_uncommitted")
+    stable = await ends(written, "read_committed")
+    deadline_ms, pause_ms = context.clock.monotonic_ms() + _TRANSACTION_WAIT_MS, _TRANSACTION_PAUSE_MS
+    while held := sorted(name for name, end in written.items() if stable[name] < end):
+        if (left_ms := deadline_ms - context.clock.monotonic_ms()) <= 0:
+            places = ", ".join(f"{name} at offset {stable[name]} of {written[name]}" for name in held)
+            logger.warning("reading ends early, before an open transaction: %s", places)
+            break
+        await context.clock.sleep_ms(min(pause_ms, left_ms))
+        pause_ms *= 2
+        stable |= await ends(held, "read_committed")
+    return stable
 
 
 async def look_up_offsets(

@@ -280,7 +280,7 @@ class BlockingClient(BlockingContext, of=_Client):
         until: Points | None = None,
         partitions: Sequence[PartitionKey] | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -299,7 +299,7 @@ class BlockingClient(BlockingContext, of=_Client):
         until: Points | None = None,
         partitions: Sequence[PartitionKey] | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -316,7 +316,7 @@ class BlockingClient(BlockingContext, of=_Client):
         *topics: str,
         start: Point | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -334,7 +334,7 @@ class BlockingClient(BlockingContext, of=_Client):
         *topics: str,
         start: Point | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -354,7 +354,7 @@ class BlockingClient(BlockingContext, of=_Client):
         until: Points | None = None,
         partitions: Sequence[PartitionKey] | None = None,
         max_records: int | None = None,
-        isolation: Isolation = "read_uncommitted",
+        isolation: Isolation = "read_committed",
         with_expired: bool = False,
         on_out_of_range: Literal["earliest", "latest", "error"] = "error",
         max_wait_ms: int | None = None,
@@ -375,7 +375,8 @@ class BlockingClient(BlockingContext, of=_Client):
                 `start` applies to partitions without a committed offset, defaults to `"earliest"` and cannot be a
                 mapping.
             until: Where to stop, exclusive, in the same forms as `start`. `"end"` is the end of the log at the time the
-                consumer is opened. By default, the consumer waits for new records. Not allowed in a group.
+                consumer is opened. If a transaction stays open for two more seconds, its partition ends before it, and
+                a warning is logged. By default, the consumer waits for new records. Not allowed in a group.
             partitions: The partitions to read, as numbers or `(topic, number)` pairs. Defaults to all partitions,
                 including those added later. Not allowed in a group.
             max_records: Stop after this many records. By default, there is no limit.

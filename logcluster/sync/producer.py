@@ -322,7 +322,8 @@ class BlockingTransaction(BlockingProducer[Value, Key], of=_Transaction):
             TransactionAborted: A partition has moved to another member, or the group coordinator is unreachable. The
                 transaction cannot be committed.
             InvalidTransactionState: The transaction is not open, or the current records belong to an aborted one.
-            InvalidRequest: The consumer has no group, or `offsets` contains an unassigned partition.
+            InvalidRequest: The consumer has no group, or `offsets` contains an unassigned partition. Or the consumer
+                may have passed the records of an earlier transaction that aborted; they are then delivered again.
 
         Ctrl-C:
             The transaction cannot be committed.

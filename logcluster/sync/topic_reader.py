@@ -53,6 +53,17 @@ class BlockingTopicReader(Blocking, of=_TopicReader):
         """
         return self._wait(self._target.ranges(partitions))
 
+    def stable_offsets(self, partitions: Iterable[int] | None = None) -> dict[int, int | LogClusterError]:
+        """Return the start of the oldest open transaction in each partition, or the end offset if none is open.
+
+        Args:
+            partitions: The partition numbers. Defaults to all partitions.
+
+        Raises:
+            UnknownTopicOrPartition: The topic or a partition does not exist.
+        """
+        return self._wait(self._target.stable_offsets(partitions))
+
     def offsets_at(
         self, timestamp_ms: int, partitions: Iterable[int] | None = None
     ) -> dict[int, int | LogClusterError]:

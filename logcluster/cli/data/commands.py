@@ -430,7 +430,7 @@ IsolationOption = Annotated[
         "--isolation",
         help=(
             "With read_uncommitted, records of open and aborted transactions are included. With read_committed, only "
-            "committed records are read, and `end` is the start of the oldest open transaction."
+            "committed records are read, and `--until end` stops with a warning at a transaction that stays open."
         ),
     ),
 ]
@@ -504,7 +504,7 @@ async def consume_command(  # noqa: PLR0913 - one argument for each option
     with_expired: Annotated[
         bool, typer.Option("--with-expired", help="Include records whose time to live has expired.")
     ] = False,
-    isolation: IsolationOption = IsolationChoice.READ_UNCOMMITTED,
+    isolation: IsolationOption = IsolationChoice.READ_COMMITTED,
     rack: RackOption = None,
     where: WhereOption = None,
     raw: Annotated[

@@ -51,7 +51,7 @@ class ConsumeOptions:
     format_record: Formatter
     group: str | None = None
     with_expired: bool = False
-    isolation: Isolation = "read_uncommitted"
+    isolation: Isolation = "read_committed"
     rack: str | None = None
     where: Where | None = None
     decoded_parts: frozenset[Part] = frozenset()
@@ -175,6 +175,16 @@ async def _ends(client: Client, options: ConsumeOptions, isolation: Isolation) -
     return await _offsets(client, options, "latest", isolation)
 
 
+async def _final_ends(client: Client, options: ConsumeOptions) -> dict[TopicPartition, int]:
+    """The offsets of `--until end`."""
+    from logcluster.client.offsets import look_up_committed_ends
+
+    ends = await _ends(client, options, "read_uncommitted")
+    if options.isolation == "read_committed":
+        return await look_up_committed_ends(ends, context=client._open())
+    return ends
+
+
 async def _offsets(
     client: Client, options: ConsumeOptions, point: Point, isolation: Isolation
 ) -> dict[TopicPartition, int]:
@@ -223,7 +233,10 @@ async def _group_ends(client: Client, options: ConsumeOptions, until: Position) 
     if until.kind is PositionKind.OFFSET:
         return dict.fromkeys(await _ends(client, options, options.isolation), until.value)
     back = until.value if until.kind is PositionKind.LAST else 0
-    found = await _offsets(client, options, _point(until), options.isolation)
+    if until.kind is PositionKind.END:
+        found = await _final_ends(client, options)
+    else:
+        found = await _offsets(client, options, _point(until), options.isolation)
     return {name: max(0, offset - back) for name, offset in found.items()}
 
 
@@ -323,13 +336,14 @@ async def _range(client: Client, options: ConsumeOptions) -> _Range:
     )
     if not (is_start_last or is_until_last or is_until_doubtful):
         return _Range(_point(start), None if until is None else _point(until))
-    ends = await _ends(client, options, options.isolation)
+    is_until_end = until is not None and until.kind is PositionKind.END
+    ends = await (_final_ends(client, options) if is_until_end else _ends(client, options, options.isolation))
     if until is not None and is_until_doubtful and all(end < until.value for end in ends.values()):
         raise OffsetOutOfRange(
             f"offset {until.typed} is far beyond the end of {topic} ({max(ends.values(), default=0)})", hint=until.hint
         )
     limits: Points | None = None if until is None else _point(until)
-    if until is not None and (is_until_last or until.kind is PositionKind.END):
+    if until is not None and (is_until_last or is_until_end):
         limits = {(name.topic, name.partition): max(0, end - until.value) for name, end in ends.items()}
     if not is_start_last:
         return _Range(_point(start), limits)

@@ -10,7 +10,7 @@ from logcluster.client.context import Context
 from logcluster.client.fetching.fetcher import Fetcher
 from logcluster.client.fetching.partition_source import PartitionSource
 from logcluster.client.fetching.subscription import PartitionState, Subscription
-from logcluster.client.offsets import look_up_offsets, retry_lookup
+from logcluster.client.offsets import look_up_committed_ends, look_up_offsets, retry_lookup
 from logcluster.client.records import PartitionKey, Point, Points, Timestamp, normalize_point
 from logcluster.model.errors import InvalidRequest, LogClusterError, UnknownTopicOrPartition
 from logcluster.model.ids import TopicPartition
@@ -118,18 +118,21 @@ class Selection(PartitionSource):
                 state.end_offset = point
             else:
                 queries[state.name] = point
-        if not queries:
-            return
-        found = await retry_lookup(
-            lambda left_ms: look_up_offsets(
-                queries,  # type: ignore[arg-type]  # only names and times are left
-                context=self._context,
-                isolation=self._isolation,
-                timeout_ms=left_ms,
-                topic_ids={state.topic: state.topic_id for state in states},
-            ),
-            self._context,
-        )
+        topic_ids = {state.topic: state.topic_id for state in states}
+        found: dict[TopicPartition, int] = {}
+        if self._isolation == "read_committed" and (names := [name for name in queries if queries[name] == "latest"]):
+            found = await look_up_committed_ends(names, context=self._context, topic_ids=topic_ids)
+        if others := {name: query for name, query in queries.items() if name not in found}:
+            found |= await retry_lookup(
+                lambda left_ms: look_up_offsets(
+                    others,  # type: ignore[arg-type]  # only names and times are left
+                    context=self._context,
+                    isolation=self._isolation,
+                    timeout_ms=left_ms,
+                    topic_ids=topic_ids,
+                ),
+                self._context,
+            )
         for state in states:
             if state.name in found:
                 state.end_offset = found[state.name]

@@ -15,7 +15,7 @@ from logcluster.client.admin.log_positions import existing_topics
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.fetching.stored_batches import FetchedBatches, OffsetRange
-from logcluster.client.offsets import Query, look_up_each
+from logcluster.client.offsets import Isolation, Query, look_up_each
 from logcluster.client.option_checks import check_range
 from logcluster.client.records import Timestamp
 from logcluster.client.throttling import Throttling
@@ -99,6 +99,19 @@ class TopicReader:
             return ranges
 
         return await self._ask_leaders(partitions, ask)
+
+    async def stable_offsets(self, partitions: Iterable[int] | None = None) -> dict[int, int | LogClusterError]:
+        """Return the start of the oldest open transaction in each partition, or the end offset if none is open.
+
+        Args:
+            partitions: The partition numbers. Defaults to all partitions.
+
+        Raises:
+            UnknownTopicOrPartition: The topic or a partition does not exist.
+        """
+        return await self._ask_leaders(
+            partitions, lambda _, numbers: self._look_up(numbers, "latest", "read_committed")
+        )
 
     async def offsets_at(
         self, timestamp_ms: int, partitions: Iterable[int] | None = None
@@ -219,10 +232,13 @@ class TopicReader:
         leader = self._context.cache.leader(self._topic, number)
         return None if leader is None else leader.broker_id
 
-    async def _look_up(self, numbers: Iterable[int], query: Query) -> dict[int, int | LogClusterError]:
+    async def _look_up(
+        self, numbers: Iterable[int], query: Query, isolation: Isolation = "read_uncommitted"
+    ) -> dict[int, int | LogClusterError]:
         found, failures = await look_up_each(
             {TopicPartition(self._topic, number): query for number in numbers},
             context=self._context,
+            isolation=isolation,
             timeout_ms=min(_CALL_MS_MAX, self._context.options.request_timeout_ms),
             topic_ids={self._topic: self._topic_id},
         )

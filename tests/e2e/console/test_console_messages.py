@@ -209,14 +209,12 @@ async def test_transactions_and_missing_records_are_explained(console, client):
                 await transaction.send("payments", b"open-value")
                 await plain.send("payments", b"newest-value")
                 text = await read("messages")
-                for words in [
-                    "has an open transaction",
-                    "are hidden",
-                    "open-value Transaction pending",
-                    "newest-value",
-                ]:
-                    assert words in text
-                assert "aborted-value" not in text
+                assert "has an open transaction" in text
+                assert "are hidden" in text
+                assert "-value" not in text
+                text = await read("messages?aborted=1")
+                assert "open-value Transaction pending" in text
+                assert "newest-value" in text
         assert "aborted-value Aborted" in await read("messages?aborted=1")
         assert "have been deleted" in await read("messages?from=0")
         assert "has been deleted" in await read("0/0", 404)

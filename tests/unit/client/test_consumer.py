@@ -319,8 +319,8 @@ async def test_aborted_records_and_markers_are_left_out() -> None:
         return response
 
     cluster._Fetch = with_aborted  # type: ignore[method-assign]
-    assert await values(cluster, start="earliest", until="end", isolation="read_committed") == [2, 3]
-    assert await values(cluster, start="earliest", until="end") == [1, 2, 3]
+    assert await values(cluster, start="earliest", until="end") == [2, 3]
+    assert await values(cluster, start="earliest", until="end", isolation="read_uncommitted") == [1, 2, 3]
 
 
 async def test_budget_bounds_what_is_fetched_ahead() -> None:

@@ -50,6 +50,7 @@ class TopicView:
         """The partitions that are missing from the results, with the reasons."""
         self.ranges = self._readable(ranges)
         self._clock = clock
+        self._open_transactions: dict[int, int] = {}
 
     @classmethod
     async def open(cls, reader: TopicReader, partition: int | None, *, clock: Clock) -> Self:
@@ -59,6 +60,16 @@ class TopicView:
             UnknownTopicOrPartition, TopicAuthorizationFailed
         """
         return cls(reader, await reader.ranges(None if partition is None else [partition]), clock=clock)
+
+    async def end_before_open_transactions(self) -> None:
+        """Shorten the ranges to what consumers can read, so that no cursor passes a pending record."""
+        stable = self._readable(await self.reader.stable_offsets(self.ranges))
+        ranges, self.ranges = self.ranges, {}
+        for partition, offset in stable.items():
+            start, end = ranges[partition]
+            self.ranges[partition] = OffsetRange(start, max(start, min(offset, end)))
+            if offset < end:
+                self._open_transactions[partition] = offset
 
     def _readable(self, answers: Mapping[int, Value | LogClusterError]) -> dict[int, Value]:
         readable = {}
@@ -109,6 +120,7 @@ class TopicView:
         """The records before or after a place."""
         ranges = self.between(None, cursor) if is_backward else self.between(cursor, None)
         result = await self._scan(ranges, wanted, is_backward=is_backward, limit=limit, duration_ms=duration_ms)
+        result.open_transactions.update(self._open_transactions)
         # A partition that is offline now keeps its place, so a later page can catch up on it.
         result.cursor = {**cursor, **result.cursor}
         if not is_backward:

@@ -62,7 +62,7 @@ async def download_records(ctx: Context, topic: str) -> Response:
 
 async def _lines(ctx: Context, topic: str, selection: Selection, kind: ExportFormat) -> AsyncGenerator[bytes, None]:
     async with gates_of(ctx).downloads.enter():
-        view = await open_view(ctx, topic, selection.partition)
+        view = await open_view(ctx, topic, selection.partition, with_uncommitted=selection.wanted.with_aborted)
         after, before = ctx.query.text("after"), ctx.query.text("before")
         start = "oldest" if selection.start == "newest" else selection.start
         low = view.decode(after) if after else await view.cursor_at(start)

@@ -52,7 +52,7 @@ def _gate(ctx: Context, selection: Selection) -> Gate:
 
 async def _read(ctx: Context, topic: str, selection: Selection, *, limit: int, search_ms: int) -> Listing:
     async with _gate(ctx, selection).enter():
-        view = await open_view(ctx, topic, selection.partition)
+        view = await open_view(ctx, topic, selection.partition, with_uncommitted=selection.wanted.with_aborted)
         before, after = ctx.query.text("before"), ctx.query.text("after")
         is_backward = bool(before) or (not after and selection.start == "newest")
         origin = view.decode(before or after) if before or after else await view.cursor_at(selection.start)
@@ -145,7 +145,7 @@ async def tail(ctx: Context, topic: str) -> Response:
     """The next step of a live tail. It does not wait for records, so no tab holds one of the browser's connections."""
     selection = Selection.parse(ctx.query)
     async with _gate(ctx, selection).enter():
-        view = await open_view(ctx, topic, selection.partition)
+        view = await open_view(ctx, topic, selection.partition, with_uncommitted=selection.wanted.with_aborted)
         cursor = view.decode(ctx.query.required("after"))
         result = await view.tail(cursor, selection.wanted, limit=TAIL_SIZE, duration_ms=STEP_MS)
     await ctx.decode(result.rows)

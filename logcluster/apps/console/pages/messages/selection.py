@@ -113,7 +113,7 @@ def _start_of_link(query: Fields) -> Start:
         raise InvalidInput(error.message, hint="it can be `newest`, `oldest`, an offset or a time") from None
 
 
-async def open_view(ctx: Context, topic: str, partition: int | None) -> TopicView:
+async def open_view(ctx: Context, topic: str, partition: int | None, *, with_uncommitted: bool = True) -> TopicView:
     """Look up the offsets to read.
 
     Raises:
@@ -126,4 +126,7 @@ async def open_view(ctx: Context, topic: str, partition: int | None) -> TopicVie
             hint="ask an administrator for the operation `read` on it",
             status=403,
         )
-    return await TopicView.open(ctx.client.reader(topic), partition, clock=ctx.clock)
+    view = await TopicView.open(ctx.client.reader(topic), partition, clock=ctx.clock)
+    if not with_uncommitted:
+        await view.end_before_open_transactions()
+    return view
