@@ -147,4 +147,6 @@ def _marked(marked: MarkedPartition) -> pb.CutPartition:
         leader_epoch=marked.leader_epoch,
         start_offset=marked.start_offset,
         end_offset=marked.end_offset,
+        removed_tombstones_end=marked.removed_tombstones.offset,
+        removed_tombstones_ms=marked.removed_tombstones.passed_ms,
     )

@@ -102,7 +102,10 @@ def expiry_ms(clock: Clock) -> int:
     return min(gap.start, now_ms) if gap else now_ms
 
 
-def safe_retention_ms(clock: Clock, retention_ms: int | None) -> int | None:
-    """A retention that deletes, by `now_ms`, only what has expired by `expiry_ms`."""
+def safe_retention_ms(clock: Clock, retention_ms: int | None, start_ms: int) -> int | None:
+    """A retention that deletes, by `now_ms`, only what has expired by `expiry_ms`, counted from `start_ms` at least."""
+    # ablation retention-start: retention_ms is None
+    if retention_ms is None or (start_ms and expiry_ms(clock) <= start_ms + retention_ms):
+        return None
     gap = time_gap(clock)
-    return retention_ms + max(0, clock.now_ms() - gap.start) if gap and retention_ms is not None else retention_ms
+    return retention_ms + max(0, clock.now_ms() - gap.start) if gap else retention_ms

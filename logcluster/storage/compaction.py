@@ -26,7 +26,14 @@ from enum import Enum
 from typing import Final
 
 from logcluster.core.compaction.key_map import KeyMap
-from logcluster.core.compaction.plan import CompactionPlan, CompactionPolicy, SegmentFacts, group_segments, plan_pass
+from logcluster.core.compaction.plan import (
+    CompactionPlan,
+    CompactionPolicy,
+    PassedOffset,
+    SegmentFacts,
+    group_segments,
+    plan_pass,
+)
 from logcluster.core.compaction.selection import Selection, note_keys
 from logcluster.core.replication.append_times import AppendTimes
 from logcluster.model.errors import CorruptLog, CorruptMessage, InvalidRecord
@@ -150,6 +157,11 @@ class LogCompaction:
         """The offset up to which the log has been compacted. Raises `StorageFailure` if the disk has failed."""
         return self._health.on_disk(lambda: self._memory.state).clean_offset
 
+    @property
+    def removed(self) -> PassedOffset:
+        """See `CompactionState.removed`. Raises `StorageFailure` if the disk has failed."""
+        return self._health.on_disk(lambda: self._memory.state).removed
+
     def begin(
         self,
         policy: CompactionPolicy,
@@ -187,6 +199,7 @@ class LogCompaction:
             if is_disk_full(error):
                 return None
             raise self._health.disk_failed(error) from error
+        self._memory.note_removal(plan.tombstones_end)
         request = CompactionRequest(
             plan=plan,
             config=config,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from logcluster.core.compaction.plan import CompactionState, PassedOffset
+from logcluster.core.compaction.plan import NOTHING_PASSED, CompactionState, PassedOffset
 from logcluster.model.errors import CorruptLog
 from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
@@ -47,11 +47,16 @@ class CompactionMemory:
         if content is None:
             return CompactionState()
         passed = tuple(PassedOffset(*entry) for entry in content["passed"])
-        state = CompactionState(content["clean_offset"], passed, content.get("is_filled", False))
+        removed = PassedOffset(*content.get("removed", NOTHING_PASSED))
+        state = CompactionState(content["clean_offset"], passed, content.get("is_filled", False), removed)
         if self._epoch_before(state.clean_offset) != content["leader_epoch"]:
             probe("storage.compaction.state_outdated")
             return CompactionState()
         return state
+
+    def note_removal(self, tombstones_end: int) -> None:
+        """A pass begins that removes the tombstones below this offset; durable with its end."""
+        self._state = self.state.removing(tombstones_end)
 
     def prepare(self, state: CompactionState) -> None:
         """Write `state` beside the file; on any thread."""
@@ -87,6 +92,7 @@ class CompactionMemory:
             "leader_epoch": self._epoch_before(state.clean_offset),
             "passed": [list(entry) for entry in state.passed],
             "is_filled": state.is_filled,
+            "removed": list(state.removed),
         }
 
     def _epoch_before(self, offset: int) -> int | None:

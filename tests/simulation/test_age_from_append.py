@@ -1,7 +1,7 @@
 """A record is kept for `retention.ms` from its append, whatever its timestamp, and wherever its partition goes."""
 
 import pytest
-from support.sim import backups
+from support.sim import backups, standby_pair
 from support.sim.backup_scene import MemoryStore
 from support.sim.tiered_cluster import play_tiered
 
@@ -113,3 +113,17 @@ def test_a_backfill_stays_in_the_object_store():
         await expect_deletion(world, client, stored_ms)
 
     play_tiered(script, settings=backups.EAGER)
+
+
+@pytest.mark.fails_without("retention-start")
+@pytest.mark.parametrize(("outage_ms", "kept_ms"), [(45_000, 45_000), (2 * RETENTION_MS, RETENTION_MS)])
+def test_a_late_promotion_leaves_time_to_read(outage_ms, kept_ms):
+    async def script(primary, standby):
+        await primary.admin.create_topic("t", partitions=1, config=CONFIG)
+        await backfill(primary.world, primary.client)
+        await standby.follow_once(primary)
+        await standby.world.sleep_ms(outage_ms)
+        await standby.promote()
+        await expect_deletion(standby.world, standby.client, standby.world.now_ms + kept_ms - RETENTION_MS)
+
+    standby_pair.play(script, settings=backups.EAGER)

@@ -76,14 +76,18 @@ func (x *CutAttempt) GetNumber() int32 {
 }
 
 type CutPartition struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TopicId       []byte                 `protobuf:"bytes,1,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
-	Partition     int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
-	LeaderEpoch   int32                  `protobuf:"varint,3,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
-	StartOffset   int64                  `protobuf:"varint,4,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
-	EndOffset     int64                  `protobuf:"varint,5,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	TopicId     []byte                 `protobuf:"bytes,1,opt,name=topic_id,json=topicId,proto3" json:"topic_id,omitempty"`
+	Partition   int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	LeaderEpoch int32                  `protobuf:"varint,3,opt,name=leader_epoch,json=leaderEpoch,proto3" json:"leader_epoch,omitempty"`
+	StartOffset int64                  `protobuf:"varint,4,opt,name=start_offset,json=startOffset,proto3" json:"start_offset,omitempty"`
+	EndOffset   int64                  `protobuf:"varint,5,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	// Compaction may have removed the tombstones below this offset.
+	RemovedTombstonesEnd int64 `protobuf:"varint,6,opt,name=removed_tombstones_end,json=removedTombstonesEnd,proto3" json:"removed_tombstones_end,omitempty"`
+	// The cluster time by which compaction had removed the records that those tombstones delete.
+	RemovedTombstonesMs int64 `protobuf:"varint,7,opt,name=removed_tombstones_ms,json=removedTombstonesMs,proto3" json:"removed_tombstones_ms,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *CutPartition) Reset() {
@@ -147,6 +151,20 @@ func (x *CutPartition) GetStartOffset() int64 {
 func (x *CutPartition) GetEndOffset() int64 {
 	if x != nil {
 		return x.EndOffset
+	}
+	return 0
+}
+
+func (x *CutPartition) GetRemovedTombstonesEnd() int64 {
+	if x != nil {
+		return x.RemovedTombstonesEnd
+	}
+	return 0
+}
+
+func (x *CutPartition) GetRemovedTombstonesMs() int64 {
+	if x != nil {
+		return x.RemovedTombstonesMs
 	}
 	return 0
 }
@@ -1608,14 +1626,16 @@ const file_logcluster_v1_backup_state_proto_rawDesc = "" +
 	"\n" +
 	"CutAttempt\x12\x15\n" +
 	"\x06cut_id\x18\x01 \x01(\fR\x05cutId\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x05R\x06number\"\xac\x01\n" +
+	"\x06number\x18\x02 \x01(\x05R\x06number\"\x96\x02\n" +
 	"\fCutPartition\x12\x19\n" +
 	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
 	"\fleader_epoch\x18\x03 \x01(\x05R\vleaderEpoch\x12!\n" +
 	"\fstart_offset\x18\x04 \x01(\x03R\vstartOffset\x12\x1d\n" +
 	"\n" +
-	"end_offset\x18\x05 \x01(\x03R\tendOffset\"\xc4\x01\n" +
+	"end_offset\x18\x05 \x01(\x03R\tendOffset\x124\n" +
+	"\x16removed_tombstones_end\x18\x06 \x01(\x03R\x14removedTombstonesEnd\x122\n" +
+	"\x15removed_tombstones_ms\x18\a \x01(\x03R\x13removedTombstonesMs\"\xc4\x01\n" +
 	"\x0eKeepCutRequest\x12\x15\n" +
 	"\x06cut_id\x18\x01 \x01(\fR\x05cutId\x12%\n" +
 	"\x0echecks_leaders\x18\x02 \x01(\bR\rchecksLeaders\x12\x16\n" +

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from logcluster.apps.routing.entries import CatalogEntry, EntryKey
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY
-from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY, TTL_START_KEY
+from logcluster.core.metadata.topic_config import RETENTION_START_KEY, STANDBY_SOURCE_KEY, TTL_START_KEY
 from logcluster.model.rights import Acl, QuotaKey
 from logcluster.model.routing.entries import Definitions
 
@@ -20,7 +20,15 @@ if TYPE_CHECKING:
 
 RESTORE_KEY: Final = "restore.id"
 OPERATIONAL_KEYS: Final = frozenset(
-    {FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY, RESTORE_KEY, STANDBY_SOURCE_KEY, TTL_START_KEY, "queue.paused"}
+    {
+        FOLLOWER_REPLICAS_KEY,
+        LEADER_REPLICAS_KEY,
+        RESTORE_KEY,
+        RETENTION_START_KEY,
+        STANDBY_SOURCE_KEY,
+        TTL_START_KEY,
+        "queue.paused",
+    }
 )
 """Settings of an operation in progress. They are neither exported nor pruned."""
 

@@ -13,6 +13,7 @@ from logcluster.apps.backup.selection import matches
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.sections import ReadSection
 from logcluster.apps.backup.state.translation import RestoredPartition
+from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.standby.head import Blob, Head, Seal, blob_of
 from logcluster.apps.standby.journal import Journal
 from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
@@ -189,8 +190,11 @@ class Copier:
         await stream.remove(partition for partition in stream.flows if partition not in marks)
         await self._topics.run(topics)
         await self._record_first_copies(topics, cut.time_ms)
-        await self._open([partition for partition in marks if partition not in stream.flows], cut.is_consistent)
+        new = [partition for partition in marks if partition not in stream.flows]
+        await self._open(new, cut.is_consistent)
         self._aim(topics, marks, ends, cut.time_ms)
+        if new:
+            await stream.hold()
         if rights is not None:
             await self._metadata.run(rights.read, await self._returned())
         gone: set[str] = set()
@@ -204,10 +208,19 @@ class Copier:
         return gone
 
     async def _record_first_copies(self, topics: Sequence[CutTopic], time_ms: int) -> None:
-        """An interrupted first copy of a compacted topic can miss tombstones too."""
-        head = self._journal.head
-        compacted = (head.links[topic.name].standby_id for topic in topics if topic.is_compacted)
-        if new := {topic_id: time_ms for topic_id in compacted if head.current_at_ms(topic_id) is None}:
+        """An interrupted first copy of a compacted topic can miss tombstones too. A former primary makes none."""
+        head, admin = self._journal.head, self._client.admin
+        new: dict[str, int] = {}
+
+        async def look(topic: CutTopic) -> None:
+            topic_id = head.links[topic.name].standby_id
+            has_gaps = topic.is_compacted or any(removed.offset for removed in topic.removed_tombstones)
+            is_new = has_gaps and head.current_at_ms(topic_id) is None
+            if is_new and not any(await admin.list_offsets(topic.name, "latest", isolation="read_uncommitted")):
+                new[topic_id] = time_ms
+
+        await for_each(topics, look, count_max=CALLS_MAX)
+        if new:
             await self._journal.write(unsealed_ms={**head.unsealed_ms, **new})
 
     async def _deleted(self, topics: Mapping[str, bytes]) -> set[str]:
@@ -311,6 +324,7 @@ class Copier:
         """Give each track its mark. `ends` are the offsets that had been copied before the cut."""
         head = self._journal.head
         compacted = {topic.name: TopicConfig.from_overrides(topic.config) for topic in topics if topic.is_compacted}
+        removed = {topic.name: topic.removed_tombstones for topic in topics}
         for partition, (start_offset, mark) in marks.items():
             if mark < ends.get(partition, 0):
                 reason = f"the source's partition {partition.partition} ends at offset {mark}, before {ends[partition]}"
@@ -321,10 +335,13 @@ class Copier:
             track.has_seal = head.seal is not None
             track.stops_at_mark = partition.topic in compacted
             track.needs_every_offset, track.overdue_ms = False, None
+            current_at_ms = head.current_at_ms(head.links[partition.topic].standby_id)
             if (config := compacted.get(partition.topic)) is not None:
-                age_ms = time_ms - (head.current_at_ms(head.links[partition.topic].standby_id) or time_ms)
+                age_ms = time_ms - (current_at_ms or time_ms)
                 now_ms = self._context.clock.monotonic_ms()
                 track.allow_gaps(now_ms, age_ms=age_ms, retention_ms=config.delete_retention_ms)
+            if of_topic := removed[partition.topic]:
+                track.note_removed_tombstones(of_topic[partition.partition], current_at_ms=current_at_ms or 0)
         self._stream.route()
 
     async def _seal(self, topics: Sequence[CutTopic], state: _State, time_ms: int) -> None:

@@ -1,35 +1,39 @@
-"""Keeps a late promotion from expiring the messages that nobody could consume meanwhile, as a restore does."""
+"""Keeps a late promotion from expiring the records that nobody could consume meanwhile, as a restore does."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Final
 
-from logcluster.apps.backup.expiry import listed
 from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.standby.plans import Existing
 from logcluster.apps.standby.topics import alter_topic
 from logcluster.client.client import Client
-from logcluster.core.metadata.topic_config import TTL_START_KEY, TopicConfig
+from logcluster.core.metadata.topic_config import RETENTION_START_KEY, TTL_START_KEY, TopicConfig
+from logcluster.model.errors import UnsupportedVersion
 from logcluster.runtime.window import for_each
 
+LONG_OUTAGE_SHARE: Final = 0.1
+"""Of the retention. A shorter outage counts as it does in any cluster."""
 
-async def restart_times_to_live(client: Client, topics: Mapping[str, Existing], outage_ms: int) -> list[str]:
-    """Restart them in the queues among these closed topics. Returns warnings about what expires nevertheless."""
-    start = {TTL_START_KEY: str(client._open().cluster_time_ms())}
-    configs = {name: TopicConfig.from_overrides(topic.config) for name, topic in topics.items()}
 
-    async def restart(name: str) -> None:
-        await alter_topic(client, name, start, standby_source=topics[name].standby_source)
+async def postpone_expiry(client: Client, topics: Mapping[str, Existing], outage_ms: int) -> None:
+    """Restart the times to live of these closed topics, and pause their retention for as long as the outage lasted.
 
-    await for_each([name for name, config in configs.items() if config.queue_group], restart, count_max=CALLS_MAX)
-    warnings = []
-    if outdated := [
-        name
-        for name, config in configs.items()
-        if config.is_deleted and config.retention_ms is not None and config.retention_ms < outage_ms
-    ]:
-        warnings.append(
-            f"the copy is older than retention.ms, so its records will soon be deleted: {listed(outdated)}; to keep "
-            f"them, run `logcluster topic alter {outdated[0]} -c retention.ms=-1` now"
-        )
-    return warnings
+    A pause, unlike a restart of the retention, needs disk space only in proportion to the outage.
+    """
+    now_ms = client._open().cluster_time_ms()
+
+    async def postpone(name: str) -> None:
+        config = TopicConfig.from_overrides(topics[name].config)
+        change = partial(alter_topic, client, name, standby_source=topics[name].standby_source)
+        if config.queue_group:
+            await change({TTL_START_KEY: str(now_ms)})
+        retention_ms = int((await client.admin.describe_config(name))["retention.ms"].value)
+        if config.is_deleted and 0 <= retention_ms * LONG_OUTAGE_SHARE < outage_ms:
+            with suppress(UnsupportedVersion):  # brokers of 0.14.0 may still be running
+                await change({RETENTION_START_KEY: str(now_ms - max(0, retention_ms - outage_ms))})
+
+    await for_each(topics, postpone, count_max=CALLS_MAX)

@@ -21,7 +21,7 @@ from logcluster.apps.backup.targets import CALLS_MAX
 from logcluster.apps.routing.entries import with_topics
 from logcluster.apps.standby.cluster_source import ClusterSource
 from logcluster.apps.standby.copier import OPENS_MAX, sealed_sections
-from logcluster.apps.standby.expiry import restart_times_to_live
+from logcluster.apps.standby.expiry import postpone_expiry
 from logcluster.apps.standby.following import TIMEOUT_MS_DEFAULT, Follower
 from logcluster.apps.standby.handover import end_handover
 from logcluster.apps.standby.head import Head, Link, Seal
@@ -321,7 +321,7 @@ class _Promoter:
             stale = [name for name, topic in topics.items() if topic.standby_source.endswith(STALE)]
             closed = {name: topic for name, topic in topics.items() if name not in stale}
             if self._is_late:  # otherwise every switch would prolong the delays that are built from times to live
-                self._warnings += await restart_times_to_live(self._client, closed, self._outage_ms())
+                await postpone_expiry(self._client, closed, self._outage_ms())
             await end_handover(self._client, self._source_id)
             await self._open(closed)
             self._warnings += map(_stale_warning, stale)

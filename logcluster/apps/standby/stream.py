@@ -148,7 +148,11 @@ class Stream:
     async def _run_holds(self) -> None:
         while True:
             await self._clock.sleep_ms(HOLD_INTERVAL_MS)
-            await self._source.hold({partition: flow.log.committed_offset for partition, flow in self.flows.items()})
+            await self.hold()
+
+    async def hold(self) -> None:
+        """Keep the source from deleting the records and tombstones that are yet to be copied."""
+        await self._source.hold({partition: flow.log.committed_offset for partition, flow in self.flows.items()})
 
     async def _run_fetches(self, leader_id: int) -> None:
         while True:

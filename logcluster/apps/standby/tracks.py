@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from logcluster.apps.standby.history import Fingerprint, fingerprint, is_same_batch
 from logcluster.apps.standby.source import Fetched, SourcePartition, Wanted
+from logcluster.core.compaction.plan import PassedOffset
 from logcluster.model.errors import CorruptMessage, StandbyDiverged, StandbyRefused
 from logcluster.record.control import ControlType, build_control_batch
 from logcluster.record.header import BatchHeader, check_crc, iterate_headers
@@ -143,6 +144,14 @@ class Track:
         """Accept the gaps of compaction for as long as the source keeps the tombstones that this copy lacks."""
         left_ms = retention_ms - (age_ms if self.end_offset else 0)
         self.needs_every_offset, self.overdue_ms = left_ms < 0, now_ms + max(left_ms, CUT_COPY_MS_MIN)
+
+    def note_removed_tombstones(self, removed: PassedOffset, *, current_at_ms: int) -> None:
+        """The source says which tombstones are gone. Its settings cannot, because they may have changed meanwhile.
+
+        Those whose records were compacted before the copy was current delete nothing that it has.
+        """
+        # ablation standby-sees-removed-tombstones: skip
+        self.needs_every_offset |= removed.offset > self.end_offset > 0 and removed.passed_ms >= current_at_ms
 
     def on_time(self, now_ms: int) -> None:
         """Call before `take`."""

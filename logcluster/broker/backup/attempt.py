@@ -17,6 +17,7 @@ from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.mqtt.writer import export_sessions
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
+from logcluster.core.compaction.plan import PassedOffset
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import MetadataRecord
@@ -45,6 +46,7 @@ class MarkedPartition(NamedTuple):
     leader_epoch: int
     start_offset: int
     end_offset: int
+    removed_tombstones: PassedOffset
 
 
 class Marks(NamedTuple):
@@ -69,7 +71,8 @@ def has_settled(leadership: Leadership) -> bool:
 
 def _mark(partition: Partition, leadership: Leadership) -> MarkedPartition:
     start_offset, end_offset = partition.replica.start_offset, partition.high_watermark
-    return MarkedPartition(partition.topic_id_partition, leadership.leader_epoch, start_offset, end_offset)
+    removed = partition.log.compaction.removed
+    return MarkedPartition(partition.topic_id_partition, leadership.leader_epoch, start_offset, end_offset, removed)
 
 
 class _FrozenShard:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from logcluster.broker.cluster_clock import time_gap
+from logcluster.broker.replication.holds import DeletionHolds
 from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.broker.replication.partition import Partition
 from logcluster.config import NodeConfig
@@ -82,6 +83,7 @@ class Compactor:
         settings: CompactorSettings,
         *,
         log_manager: LogManager,
+        holds: DeletionHolds,
         clock: Clock,
         disk: DiskExecutor,
     ) -> None:
@@ -89,6 +91,7 @@ class Compactor:
         self._hosted = hosted
         self._settings = settings
         self._log_manager = log_manager
+        self._holds = holds
         self._clock = clock
         self._disk = disk
         self.processor: Processor = IdleProcessor()
@@ -153,7 +156,7 @@ class Compactor:
     async def _compact(self, partition: Partition) -> None:
         stored = partition.log
         compaction = stored.compaction.begin(
-            replace(policy_of(partition.replica.config), removes_tombstones=self._is_everywhere(partition)),
+            replace(policy_of(partition.replica.config), tombstones_kept_from=self._copied_offset(partition)),
             stored.config,
             start_offset=stored.log_start_offset,
             below_offset=min(partition.replica.last_stable_offset, self._log_manager.stored_recovery_point(stored)),
@@ -189,6 +192,12 @@ class Compactor:
                     partition=str(partition.topic_partition),
                     log_start_offset=stored.log_start_offset,
                 )
+
+    def _copied_offset(self, partition: Partition) -> int:
+        """The offset below which every replica, and every running standby or backup, has the tombstones."""
+        offset = partition.log.log_end_offset if self._is_everywhere(partition) else 0
+        # ablation tombstones-wait-for-standbys: offset
+        return self._holds.limit(partition.topic_id_partition, offset, self._clock.monotonic_ms())
 
     def _is_everywhere(self, partition: Partition) -> bool:
         """Whether every replica has all that is committed, as far as known: so each has the old tombstones."""

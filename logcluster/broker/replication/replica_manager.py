@@ -157,7 +157,9 @@ class ReplicaManager:
             clock=clock,
             disk=disk,
         )
-        self.compactor = Compactor(self.hosted, settings.compactor, log_manager=log_manager, clock=clock, disk=disk)
+        self.compactor = Compactor(
+            self.hosted, settings.compactor, log_manager=log_manager, holds=self.holds, clock=clock, disk=disk
+        )
         log_manager.space.on_change = self._on_disk_room
 
     def _new_role_changes(self, *, on_taken: Callable[[], None]) -> RoleChanges:

@@ -362,7 +362,9 @@ class ReplicaUpkeep:
                 log.apply_retention(
                     wall_ms,
                     high_watermark=partition.replica.last_stable_offset,  # an open transaction stays whole (P5)
-                    retention_ms=safe_retention_ms(self._clock, log.config.retention_ms),
+                    retention_ms=safe_retention_ms(
+                        self._clock, log.config.retention_ms, partition.replica.config.retention_start_ms
+                    ),
                     retention_bytes=log.config.retention_bytes,
                     release=partial(self.released_offset, partition),
                     only_hide=len(partition.producers) > 0,

@@ -113,7 +113,7 @@ class LedPartition:
             replica,
             replica.last_stable_offset,
             now_ms=self._clock.now_ms(),
-            retention_ms=safe_retention_ms(self._clock, config.retention_ms),
+            retention_ms=safe_retention_ms(self._clock, config.retention_ms, replica.config.retention_start_ms),
             retention_bytes=config.retention_bytes,
         )
         if offset > replica.start_offset:

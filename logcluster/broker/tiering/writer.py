@@ -248,7 +248,7 @@ class RemoteWriter:
             segments[deleted:],
             size_bytes=size_bytes + bytes_from(replica.log, remote.end_offset, whole_segments_only=True),
             now_ms=self._clock.now_ms(),
-            retention_ms=safe_retention_ms(self._clock, config.retention_ms),
+            retention_ms=safe_retention_ms(self._clock, config.retention_ms, replica.config.retention_start_ms),
             retention_bytes=config.retention_bytes,
         )
         if offset > remote.start_offset:

@@ -11,7 +11,7 @@ batch. Here it is stored beside the log, so that batches stay as their producer 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from logcluster.model.limits import RELATIVE_OFFSET_MAX
@@ -25,14 +25,14 @@ class CompactionPolicy:
     """The compaction settings of a topic. The fields are named after the topic settings.
 
     Args:
-        removes_tombstones: whether tombstones whose retention has expired may currently be removed.
+        tombstones_kept_from: tombstones from this offset on stay, even if their retention has expired.
     """
 
     min_cleanable_dirty_ratio: float = 0.5
     min_compaction_lag_ms: int = 0
     max_compaction_lag_ms: int | None = None
     delete_retention_ms: int = 24 * 60 * 60 * 1000
-    removes_tombstones: bool = True
+    tombstones_kept_from: int | None = None
 
 
 class SegmentFacts(NamedTuple):
@@ -53,6 +53,9 @@ class PassedOffset(NamedTuple):
     passed_ms: int
 
 
+NOTHING_PASSED: Final = PassedOffset(0, 0)
+
+
 @dataclass(frozen=True, slots=True)
 class CompactionState:
     """The results of earlier passes.
@@ -61,17 +64,26 @@ class CompactionState:
         clean_offset: there is one record per key below this offset.
         passed: the passes whose tombstones are still retained, and the last one before them, in ascending order.
         is_filled: the last pass wrote fillers into the gaps.
+        removed: the newest pass whose tombstones may be gone. It tells a standby whether it has missed any.
     """
 
     clean_offset: int = 0
     passed: tuple[PassedOffset, ...] = ()
     is_filled: bool = False
+    removed: PassedOffset = NOTHING_PASSED
 
     def tombstones_end(self, now_ms: int, delete_retention_ms: int) -> int:
         """Tombstones below this offset have had their grace."""
         return max(
             (offset for offset, passed_ms in self.passed if passed_ms + delete_retention_ms <= now_ms), default=0
         )
+
+    def removing(self, tombstones_end: int) -> CompactionState:
+        """What holds once a pass has begun that removes the tombstones below this offset."""
+        if tombstones_end <= self.removed.offset:
+            return self
+        passed_ms = min(time_ms for offset, time_ms in self.passed if offset >= tombstones_end)
+        return replace(self, removed=PassedOffset(tombstones_end, passed_ms))
 
     def after_pass(self, end_offset: int, now_ms: int, delete_retention_ms: int) -> CompactionState:
         """What holds when a pass up to `end_offset` has ended at `now_ms`."""
@@ -84,13 +96,17 @@ class CompactionState:
         for time_ms in ended[:-1]:
             del passed[time_ms]
         return CompactionState(
-            end_offset, tuple(PassedOffset(offset, time_ms) for time_ms, offset in passed.items()), is_filled=True
+            end_offset,
+            tuple(PassedOffset(offset, time_ms) for time_ms, offset in passed.items()),
+            is_filled=True,
+            removed=self.removed,
         )
 
     def truncated(self, offset: int) -> CompactionState:
         """What holds when the log was cut at `offset`."""
         passed = tuple(PassedOffset(min(end, offset), passed_ms) for end, passed_ms in self.passed)
-        return CompactionState(min(self.clean_offset, offset), passed, self.is_filled)
+        removed = PassedOffset(min(self.removed.offset, offset), self.removed.passed_ms)
+        return CompactionState(min(self.clean_offset, offset), passed, self.is_filled, removed)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -149,10 +165,13 @@ def plan_pass(
     dirty_ratio = dirty_bytes / (clean_bytes + dirty_bytes)
     if dirty_ratio < policy.min_cleanable_dirty_ratio and not is_due:
         return None
+    tombstones_end = state.tombstones_end(now_ms, policy.delete_retention_ms)
+    if policy.tombstones_kept_from is not None:
+        tombstones_end = min(tombstones_end, policy.tombstones_kept_from)
     return CompactionPlan(
         dirty_offset=max(state.clean_offset, segments[0].base_offset),
         end_offset=end_offset,
-        tombstones_end=state.tombstones_end(now_ms, policy.delete_retention_ms) if policy.removes_tombstones else 0,
+        tombstones_end=tombstones_end,
         delete_retention_ms=policy.delete_retention_ms,
         dirty_ratio=dirty_ratio,
     )

@@ -77,6 +77,7 @@ def _queue_group(text: str) -> str:
 
 
 QUEUE_GROUP_KEY: Final = "queue.group"
+RETENTION_START_KEY: Final = "retention.start.ms"
 TTL_START_KEY: Final = "queue.message.ttl.start.ms"
 STANDBY_SOURCE_KEY: Final = "standby.source"
 HANDOVER_KEY: Final = "standby.handover"
@@ -317,6 +318,14 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             "in milliseconds. -1 means no limit.",
         ),
         ConfigKey(
+            name=RETENTION_START_KEY,
+            default="0",
+            parse=integer(0, INT64_MAX),
+            description="The retention.ms of an earlier record starts at this time, in milliseconds since 1970. "
+            "The promotion of a standby sets it after a long outage.",
+            feature_level=5,
+        ),
+        ConfigKey(
             name="segment.bytes",
             default=str(SEGMENT_SIZE_BYTES_DEFAULT),
             parse=integer(SEGMENT_SIZE_BYTES_MIN, 2**31 - 1),
@@ -394,6 +403,7 @@ class TopicConfig:
     restore_id: str
     retention_bytes: int | None
     retention_ms: int | None
+    retention_start_ms: int
     segment_bytes: int
     segment_ms: int
     standby_handover: str

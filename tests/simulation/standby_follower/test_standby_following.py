@@ -5,7 +5,7 @@ import random
 from itertools import pairwise
 
 import pytest
-from support.sim.backups import EAGER, send
+from support.sim.backups import EAGER, send, values_of
 from support.sim.standby_pair import play
 
 from logcluster.apps.standby import ClusterSource, follow, journal, tracks
@@ -237,6 +237,67 @@ def test_a_follower_that_stalls_within_a_cut_does_not_pass_over_a_tombstone(monk
         monkeypatch.setattr(Stream, "reach_marks", stall)
         with pytest.raises(errors.StandbyDiverged, match="missed deletions"):
             await standby.follow_once(primary, timeout_ms=60_000)
+
+    play(script, settings=EAGER)
+
+
+@pytest.mark.fails_without("standby-sees-removed-tombstones")
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ({"delete.retention.ms": 3_600_000}, {"delete.retention.ms": 3_600_000}),
+        ({}, {"cleanup.policy": "delete"}),
+        ({"cleanup.policy": "delete"}, {"cleanup.policy": "delete"}),
+    ],
+)
+def test_a_tombstone_that_was_missed_under_other_settings_is_a_divergence(before, after):
+    async def script(primary, standby):
+        await create_compacted(primary)
+        await primary.admin.alter_topic("a", {"segment.ms": 1_000, **before})
+        await standby.follow_once(primary)
+        await primary.admin.alter_topic("a", {"cleanup.policy": "compact", "delete.retention.ms": 5_000})
+        await send(primary.client, "a", [None], key=b"k")
+        await compact(primary)
+        await primary.admin.alter_topic("a", after)
+        with pytest.raises(errors.StandbyDiverged, match="missed deletions"):
+            await standby.follow_once(primary)
+        await standby.follow_once(primary, recopy=["a"])
+        assert set(await standby.committed("a")) == {b"filler"}
+
+    play(script, settings=EAGER)
+
+
+@pytest.mark.fails_without("standby-sees-removed-tombstones")
+def test_a_former_primary_that_follows_late_does_not_pass_over_a_tombstone():
+    async def script(primary, standby):
+        await create_compacted(primary)
+        await standby.follow_once(primary)
+        await standby.promote(primary)
+        await send(standby.client, "a", [None], key=b"k")
+        await compact(standby)
+        with pytest.raises(errors.StandbyDiverged, match="missed deletions"):
+            await primary.follow_once(standby)
+
+    play(script, settings=EAGER)
+
+
+@pytest.mark.fails_without("tombstones-wait-for-standbys")
+def test_a_short_delete_retention_waits_for_a_slow_follower(monkeypatch):
+    async def script(primary, standby):
+        async def stall(stream, reach_marks=Stream.reach_marks):
+            await compact(primary)
+            stream.route = route.__get__(stream)
+            stream.route()
+            return await reach_marks(stream)
+
+        await create_compacted(primary)
+        await standby.follow_once(primary)
+        await send(primary.client, "a", [None], key=b"k")
+        route = Stream.route
+        monkeypatch.setattr(Stream, "route", lambda _: None)
+        monkeypatch.setattr(Stream, "reach_marks", stall)
+        await standby.follow_once(primary, timeout_ms=60_000)
+        assert None in await values_of(standby.client, "a")
 
     play(script, settings=EAGER)
 

@@ -249,11 +249,11 @@ def test_a_late_promotion_does_not_expire_the_backlog(way, monkeypatch):
                 with pytest.raises(NotReady):
                     await west.promote(east)
         await west.world.sleep_ms(TTL_MS + 1_000)
-        promotion = await west.promote(east if way == "frozen" else None)
+        await west.promote(east if way == "frozen" else None)
         async with west.client.queue("jobs", group="workers") as queue:
             jobs = [job for _ in range(2) for job in await queue.read(1, timeout_ms=1_500)]
             assert sorted(job.value for job in jobs) == [b"0", b"1"]
-        assert way != "forced" or "topic alter brief" in str(promotion.warnings)
+        assert way != "forced" or "retention.start.ms" in await west.overrides("brief")
 
     play(script)
 

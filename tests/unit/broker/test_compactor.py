@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from logcluster.broker.replication.compactor import Compactor, CompactorSettings
+from logcluster.broker.replication.holds import DeletionHolds
 from logcluster.broker.requests.batch_keys import check_keys
 from logcluster.config import load
 from logcluster.core.metadata.config_keys import DAY_MS
@@ -99,6 +100,7 @@ class Host:
             hosted,
             CompactorSettings(bytes_per_second_max=bytes_per_second_max, internal_log_bytes_min=INTERNAL_BYTES_MIN),
             log_manager=self.manager,
+            holds=DeletionHolds(),
             clock=self.clock,
             disk=InlineDisk(),
         )

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from logcluster.core.compaction.plan import NOTHING_PASSED, PassedOffset
 from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY
 from logcluster.core.metadata.records import (
     ClusterRecord,
@@ -23,14 +24,14 @@ from logcluster.core.metadata.records import (
     RegisterBrokerRecord,
     TopicRecord,
 )
-from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY, TopicConfig
+from logcluster.core.metadata.topic_config import RETENTION_START_KEY, STANDBY_SOURCE_KEY, TopicConfig
 from logcluster.core.metadata.topic_defaults import defaults_in, inherited_values
 from logcluster.model.errors import NotReady, UnknownTopicOrPartition
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.internal_topics import CATALOG_TOPIC, STANDBY_JOURNAL_TOPIC, is_internal
 
 _RESTORE_ID: Final = "restore.id"
-_CLOSING: Final = (_RESTORE_ID, STANDBY_SOURCE_KEY)
+_NOT_COPIED: Final = (_RESTORE_ID, RETENTION_START_KEY, STANDBY_SOURCE_KEY)
 
 
 class Report(NamedTuple):
@@ -41,6 +42,7 @@ class Report(NamedTuple):
     leader_epoch: int
     start_offset: int
     end_offset: int
+    removed_tombstones: PassedOffset = NOTHING_PASSED
 
 
 class CutPartition(NamedTuple):
@@ -62,6 +64,8 @@ class CutTopic:
     partitions: tuple[CutPartition, ...]
     standby_source: str = ""
     inherited_keys: tuple[str, ...] = ()
+    removed_tombstones: tuple[PassedOffset, ...] = ()
+    """Of each partition, if the source reports them; see `CompactionState.removed`."""
 
 
 @dataclass(slots=True)
@@ -158,12 +162,13 @@ class CutAssembly:
                     CutTopic(
                         name=name,
                         topic_id=topic.topic_id,
-                        config={key: value for key, value in values.items() if key not in _CLOSING},
+                        config={key: value for key, value in values.items() if key not in _NOT_COPIED},
                         inherited_keys=tuple(sorted(values.keys() - topic.config.keys())),
                         standby_source=topic.config.get(STANDBY_SOURCE_KEY, ""),
                         replication_factor=topic.replication_factor,
                         is_compacted=TopicConfig.from_overrides(values).is_compacted,
                         partitions=tuple(CutPartition(report.start_offset, report.end_offset) for report in reports),
+                        removed_tombstones=tuple(report.removed_tombstones for report in reports),
                     )
                 )
         return tuple(topics)

@@ -17,6 +17,7 @@ from logcluster.apps.backup.state.sections import Pair, WriteSection
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.retry import RetryPolicy, retry
+from logcluster.core.compaction.plan import PassedOffset
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import LogClusterError, NotReady
 from logcluster.model.ids import TopicId, TopicIdPartition
@@ -343,4 +344,5 @@ def _reports(marks: Mapping[int, pb.ReleaseCoordinatorsResponse]) -> Iterable[Re
     for broker_id, response in marks.items():
         for item in response.partitions:
             partition = TopicIdPartition(TopicId(item.topic_id), item.partition)
-            yield Report(broker_id, partition, item.leader_epoch, item.start_offset, item.end_offset)
+            removed = PassedOffset(item.removed_tombstones_end, item.removed_tombstones_ms)
+            yield Report(broker_id, partition, item.leader_epoch, item.start_offset, item.end_offset, removed)

@@ -53,11 +53,17 @@ class CutPartition(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     START_OFFSET_FIELD_NUMBER: _builtins.int
     END_OFFSET_FIELD_NUMBER: _builtins.int
+    REMOVED_TOMBSTONES_END_FIELD_NUMBER: _builtins.int
+    REMOVED_TOMBSTONES_MS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_epoch: _builtins.int
     start_offset: _builtins.int
     end_offset: _builtins.int
+    removed_tombstones_end: _builtins.int
+    """Compaction may have removed the tombstones below this offset."""
+    removed_tombstones_ms: _builtins.int
+    """The cluster time by which compaction had removed the records that those tombstones delete."""
     def __init__(
         self,
         *,
@@ -66,10 +72,12 @@ class CutPartition(_message.Message):
         leader_epoch: _builtins.int = ...,
         start_offset: _builtins.int = ...,
         end_offset: _builtins.int = ...,
+        removed_tombstones_end: _builtins.int = ...,
+        removed_tombstones_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "leader_epoch", b"leader_epoch", "partition", b"partition", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "leader_epoch", b"leader_epoch", "partition", b"partition", "removed_tombstones_end", b"removed_tombstones_end", "removed_tombstones_ms", b"removed_tombstones_ms", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
