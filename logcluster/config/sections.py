@@ -502,10 +502,11 @@ class MqttSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     subscriptions_max: ClusterWide[Annotated[int, Meta(ge=1, le=10_000)]] = 1_000
     """Maximum number of subscriptions of one session."""
     queued_messages_max: ClusterWide[Annotated[int, Meta(ge=1)]] = 1_000_000
-    """Maximum number of messages that wait for one session or shared subscription, including the retained messages of
-    a new subscription. Newer messages are dropped."""
+    """Maximum number of messages that one session or shared subscription holds itself. It reads newer ones from
+    their topic when it has room, and misses those with QoS 0."""
     queued_bytes_max: ClusterWide[Annotated[int, Meta(ge=1)]] = 128 * MIB
-    """Maximum size of the messages that wait for one session or shared subscription. Newer messages are dropped."""
+    """Maximum size of the messages that one session or shared subscription holds itself, as for
+    `mqtt.queued_messages_max`."""
     websocket_origins: Dynamic[str] = ""
     """Comma-separated origins of the web pages that may connect, such as `https://app.example.com`, or `*` for all.
     Pages on the broker's own host name, and clients that send no origin, may always connect."""

@@ -540,8 +540,8 @@ MQTT_SESSIONS: Final = (
     _gauge("logcluster_mqtt_queued_bytes", "Size of the queued messages."),
     _counter(
         "logcluster_mqtt_dropped_messages_total",
-        "Messages that a subscriber will not receive, by cause: queue_full, expired, invalid_record (its key or size), "
-        "or refused (a will or QoS 2 message that its topic did not accept).",
+        "Messages that a subscriber will not receive, by cause: queue_full (QoS 0), session_ended, expired, "
+        "invalid_record (its key or size), or refused (a will or QoS 2 message that its topic did not accept).",
         "cause",
     ),
     _gauge(

@@ -10,7 +10,7 @@ from logcluster.metrics.exposition import Sink
 from logcluster.model.errors import LogClusterError
 
 SAMPLE_INTERVAL_MS: Final = 15_000
-DROP_CAUSES: Final = ("queue_full", "expired", "invalid_record", "refused")
+DROP_CAUSES: Final = ("queue_full", "session_ended", "expired", "invalid_record", "refused")
 
 
 class MqttSessionSource:

@@ -45,6 +45,7 @@ PROBES: Final[Mapping[str, str]] = {
     "mqtt.session.taken_over": "a connection was replaced without having disconnected",
     "mqtt.session.fenced": "an operation of a connection that had lost its session was refused",
     "mqtt.session.resumed": "a connection continued on a new link",
+    "mqtt.session.refilled": "a session whose inbox had been full read from the log",
     "mqtt.session.owner_lost": "a shard ended a connection whose broker was gone",
     # Raft.
     "raft.pre_vote.refused_hears_leader": "a voter with a live leader rejected a pre-vote",

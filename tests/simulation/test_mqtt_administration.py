@@ -111,7 +111,8 @@ def test_a_deleted_mqtt_session_is_disconnected_audited_and_stays_deleted(monkey
         device = await cluster.connect("d", 1, expiry_s=60, receive_max=1, will=Will(Publication(b"gone", b"x", 1)))
         device.acknowledges = False
         await device.subscribe("t/#", 2, no_local=True, identifier=5)
-        await publisher.publish("t/1", b"1", b"2", b"3", b"4")
+        await publisher.publish("t/1", b"1", b"2", b"3")
+        await publisher.publish("t/1", b"4", qos=0)
         await device.wait_for(1)
         found = await admin.mqtt.describe_session("d")
         assert (found.state, found.principal, found.broker_id, found.expiry_s) == ("connected", "alice", 1, 60)
@@ -248,6 +249,11 @@ def test_the_metrics_of_mqtt_shards_add_up_and_drops_outlast_a_leadership():
         await sleeper.subscribe("t")
         await sleeper.close()
         await publisher.publish("t", b"1", b"2", b"3", retain=True)
+        sleeper = await cluster.connect("sleeper", receive_max=1)
+        sleeper.acknowledges = False
+        await publisher.publish("t", b"4", qos=0)
+        await cluster.world.sleep_ms(100)
+        await sleeper.close()
         await cluster.world.sleep_ms(SAMPLE_INTERVAL_MS + 1_000)
         assert [total("sessions", state) for state in ("connected", "disconnected", "shared")] == [1, 1, 1]
         names = ("subscriptions", "queued_messages", "retained_messages", "dispatch_lag_records")

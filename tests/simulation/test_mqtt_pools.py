@@ -218,10 +218,10 @@ async def test_a_reduced_window_lifts_the_queue_limit_only_while_the_client_ackn
     await device.wait_for(20)
     device.call(device.session.acknowledge, 1)
     await device.wait_for(21)
-    await device.publish("t", *[bytes(100)] * 50)
+    await device.publish("t", *[bytes(100)] * 50, qos=0)
     await cluster.world.sleep_ms(32_000)
     assert (len(device.packets), dropped) == (21, {})
-    await device.publish("t", b"")
+    await device.publish("t", b"", qos=0)
     await cluster.wait(lambda: dropped)
 
 

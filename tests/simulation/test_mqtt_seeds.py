@@ -52,6 +52,7 @@ def test_failovers_reach_the_rare_paths_of_mqtt() -> None:
         "mqtt.inbox.read_from_store",
         "mqtt.publish.repeated",
         "mqtt.session.owner_lost",
+        "mqtt.session.refilled",
         "mqtt.session.resumed",
         "mqtt.session.taken_over",
     }

@@ -228,7 +228,7 @@ async def test_an_mqtt_subscription_waits_for_retained_messages_that_lag(cluster
     assert await device.wait_for(1) == [b"new"]
 
 
-@scenario(queued_messages_max=100, subscriptions_max=2, sessions_max=1, partitions=1)
+@scenario(subscriptions_max=2, sessions_max=1, partitions=1)
 async def test_the_limits_of_mqtt_sessions_refuse_what_is_new(cluster):
     device = await cluster.connect("device")
     codes = [await device.subscribe(topic_filter) for topic_filter in ("a", "b", "c", "a")]
@@ -241,13 +241,6 @@ async def test_the_limits_of_mqtt_sessions_refuse_what_is_new(cluster):
         with pytest.raises(MqttError) as caught:
             await cluster.connect(client_id, user=user)
         assert caught.value.reason is reason
-    device.reads = False
-    await device.publish("a", *NUMBERS)
-    await cluster.world.sleep_ms(500)
-    device.reads = True
-    device.call(device.on_outgoing)
-    assert await device.wait_for(100) == NUMBERS[:100]
-    assert cluster.session("device").inbox.dropped_count == 200
 
 
 @scenario()

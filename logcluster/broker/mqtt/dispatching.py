@@ -20,6 +20,7 @@ from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS
 from logcluster.broker.mqtt.following import Following, LogAccess
 from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.broker.mqtt.writer import ShardWriter
+from logcluster.core.mqtt.backlog import owed_target
 from logcluster.core.mqtt.cursors import Block, PartitionKey
 from logcluster.core.mqtt.dispatch import Dispatcher
 from logcluster.core.mqtt.messages import is_expired, make_entry, read_record
@@ -45,10 +46,12 @@ LARGE_FILL: Final = 1 / 4
 PAUSE_FILL: Final = 7 / 8
 RESUME_FILL: Final = 3 / 4
 """A request that has filled `LARGE_FILL` of its inbox waits for the client between the other two levels."""
+OVERFULL: Final = 2
+"""Retained messages cannot wait in a backlog, so they may fill an inbox up to this."""
 
 
 class Dispatching:
-    """Run `dispatch` and `subscribe` in tasks."""
+    """Run `dispatch` and `subscribe` in tasks. The cursors stand still while `between_blocks` is held."""
 
     def __init__(
         self, access: LogAccess, retained: RetainedClient, writer: ShardWriter, sessions: Sessions, payloads: Payloads
@@ -57,7 +60,7 @@ class Dispatching:
         self._access, self._retained, self._writer, self._sessions = access, retained, writer, sessions
         self._clock = access.environment.clock
         self._dispatcher = Dispatcher(sessions, self.following.cursors, payloads)
-        self._between_blocks = asyncio.Lock()
+        self.between_blocks = asyncio.Lock()
         self._starts = Starts()
         self._paused: dict[Start, tuple[int, int]] = {}
         """The requests that wait for their client, with `Inbox.next` and the time at which that last changed."""
@@ -86,7 +89,7 @@ class Dispatching:
         following = self.following
         while True:
             await following.has_blocks.wait()
-            async with self._between_blocks:
+            async with self.between_blocks:
                 await self._writer.room()
                 while (block := following.next_block()) is not None and not self._dispatcher.is_step_full:
                     await self._dispatch_block(block)
@@ -109,6 +112,13 @@ class Dispatching:
         following.follower.finish(block)
         if is_split:  # a backlog must not keep the lock for ever
             self._dispatcher.fill_step()
+
+    async def refill(self, session: Session, block: Block) -> None:
+        """Copy from a block of a session's backlog. The caller holds `between_blocks`."""
+        is_done = False
+        while not is_done:
+            is_done = self._dispatcher.refill(session, block, self._clock.now_ms())
+            await self._end_step()
 
     async def _end_step(self) -> None:
         self._dispatcher.end_step()
@@ -154,7 +164,7 @@ class Dispatching:
             extensions=CATCH_UP_EXTENSIONS,
         ):
             raise RequestTimedOut("the delivery of messages is behind the log")
-        async with self._between_blocks:
+        async with self.between_blocks:
             following.save()
             await self._serve(starts, seen.apply(found))
 
@@ -202,7 +212,7 @@ class Dispatching:
             return False
         for subscription, code in zip(start.subscriptions, start.codes, strict=True):
             if code != Reason.QUOTA_EXCEEDED and subscription.retain_handling != SEND_ONLY:
-                self._sessions.subscribe(session, subscription)
+                self._sessions.subscribe(session, subscription, self.following.cursors.offsets)
         self._dispatcher.save_step()
         start.done(session, start.codes)
         return True
@@ -216,7 +226,11 @@ class Dispatching:
                 await self._end_step()
                 if start.session() is not session:
                     return False
-            if limits.fill(start.sent_count, start.sent_bytes) >= LARGE_FILL and self._fill(session) >= PAUSE_FILL:
+            owed = owed_target(session, topic, (record.topic_id, record.partition), record.offset)
+            if owed is not None and owed.qos and record.qos and owed.for_own_messages is None:
+                continue  # it comes from the backlog, and must not overtake the older messages there
+            is_large = limits.fill(start.sent_count, start.sent_bytes) >= LARGE_FILL
+            if self._sessions.fill(session) >= (PAUSE_FILL if is_large else OVERFULL):
                 self._pause(start, session)
                 resume_at = topic
                 break
@@ -238,13 +252,12 @@ class Dispatching:
         message = record or read_record(topic, None, (), 0)
         for start, options in outdated:
             if (session := start.session()) is not None and session not in subscribers:
-                self._dispatcher.enqueue(session, _entry(message.body, message.qos, options))
+                if self._sessions.fill(session) < OVERFULL:
+                    self._dispatcher.enqueue(session, _entry(message.body, message.qos, options))
+                else:
+                    start.refuse(options)
             if self._dispatcher.is_step_full:
                 await self._end_step()
-
-    def _fill(self, session: Session) -> float:
-        inbox = self._sessions.inbox_of(session)
-        return self._sessions.limits.fill(inbox.count, inbox.size_bytes)
 
     def _pause(self, start: Start, session: Session) -> None:
         self._paused[start] = self._sessions.inbox_of(session).next, self._clock.monotonic_ms()
@@ -254,7 +267,7 @@ class Dispatching:
     def _resume_paused(self) -> None:
         now_ms = self._clock.monotonic_ms()
         for start, (position, since_ms) in list(self._paused.items()):
-            if (session := start.session()) is not None and self._fill(session) >= RESUME_FILL:
+            if (session := start.session()) is not None and self._sessions.fill(session) >= RESUME_FILL:
                 if self._sessions.inbox_of(session).next != position:
                     self._pause(start, session)
                     continue

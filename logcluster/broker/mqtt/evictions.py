@@ -46,6 +46,7 @@ class Eviction:
 
     publishes_will: bool = True
     expiry_s: int | None = None
+    deletes_session: bool = False
     waiters: list[Callable[[], object]] = field(default_factory=list)
 
 
@@ -78,6 +79,23 @@ class Evictions:
             is_asked = error is not None and self._sessions.end_connection(session, error)
             self._scope.spawn(self._evict(session, self.pending[session], is_asked=is_asked), name="evict")
         return self.pending[session]
+
+    def delete(self, session: Session, error: MqttError) -> None:
+        """Begin to end a session that has missed messages. Its client finds no session when it connects again."""
+
+        def delete() -> None:
+            if self._sessions.is_live(session) and session.record.owner is not None:
+                eviction = self.evict(session, error)
+                eviction.deletes_session = True
+                eviction.waiters.insert(0, delete)  # before a connection that waits to take over
+            elif self._sessions.is_live(session):
+                self._sessions.delete(session, self._environment.clock.now_ms())
+
+        eviction = self.pending.get(session)
+        if self._sessions.is_live(session) and not (eviction and eviction.deletes_session):
+            log.warning("mqtt_session_ended", client_id=session.record.client_id, reason=error.message)
+            self._sessions.host.dropped["session_ended"] += 0 if session.inbox is None else session.inbox.count
+            delete()
 
     def finish(self, session: Session, *, publishes_will: bool, expiry_s: int | None) -> None:
         """End a connection that can append nothing more."""

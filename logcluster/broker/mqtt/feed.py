@@ -118,6 +118,15 @@ class Feed:
                 return
             await self._environment.clock.sleep_ms(RETRY_PAUSE_MS)
 
+    async def read_once(self, offsets: Mapping[PartitionKey, int]) -> list[Block]:
+        """Return the next blocks of the first partitions that are available and still have these offsets."""
+        blocks: list[Block] = []
+        for part in await self._reads.read_once(offsets):
+            is_deleted = part.is_reset and part.next_offset > part.position.offset
+            if not is_deleted and sum(block.size_bytes for block in blocks) < QUEUED_BYTES_MAX:
+                blocks.append(await self._unpack(part))
+        return blocks
+
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         if self._followers and delta.changed_partitions:
             self._plan()

@@ -85,8 +85,9 @@ class MqttHost(JournaledHost):
                 leader = SessionShard(self.access, self.retained, writer, scope)
                 after_tasks.callback(leader.discard)
                 await leader.start()
-                listeners = self.served[name.partition] = Listeners(leader)
-                leader.spawn(listeners.shares.run)
+                listeners = self.served[name.partition] = Listeners(self.access, leader)
+                for work in (listeners.shares.run, listeners.backlogs.refill, listeners.backlogs.watch):
+                    leader.spawn(work)
             self._changed.notify()
             await asyncio.get_running_loop().create_future()
 

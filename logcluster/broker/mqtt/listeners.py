@@ -12,7 +12,9 @@ from functools import partial
 from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
+from logcluster.broker.mqtt.backlogs import BacklogReader
 from logcluster.broker.mqtt.bridges import unreceived_changes
+from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.frames import FrameQueue
 from logcluster.broker.mqtt.shard import SessionShard
 from logcluster.broker.mqtt.shares import Shares
@@ -80,9 +82,10 @@ class ListenerLink:
 class Listeners:
     """The links of one shard."""
 
-    def __init__(self, shard: SessionShard) -> None:
+    def __init__(self, access: LogAccess, shard: SessionShard) -> None:
         self.shard = shard
         self.shares = Shares(shard)
+        self.backlogs = BacklogReader(access, shard.dispatching, shard.sessions, self.shares.end_missed)
         self._sessions, self._journal, self._clock = shard.sessions, shard.journal, shard.environment.clock
         self._links: dict[int, ListenerLink] = {}
         """The newest link of each broker, which may be closed."""
@@ -130,6 +133,7 @@ class Listeners:
             link.abort(NotCoordinator("the session shard has moved to another broker"))
             link.attached.clear()
         self._links.clear()
+        self.backlogs.discard()
 
     def take(self, link: ListenerLink, operations: Iterable[wire.Operation]) -> None:
         """Handle a frame."""
@@ -170,6 +174,8 @@ class Listeners:
             if operation.is_paused != reader.is_paused:
                 session.inbox.set_paused(reader, operation.is_paused)
             session.inbox.settle(reader, operation.received, operation.finished)
+            if session.backlog is not None:
+                self.backlogs.wake(session)
             if self._sessions.host.starved:
                 self.shard.wake_starved(1)
 

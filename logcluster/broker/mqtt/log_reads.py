@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, MqttEnvironment
@@ -48,6 +49,27 @@ class LogReads:
         peers = self._environment.peers
         return await peers.call_once(leader, local=lambda _: self.serve(request), remote=remote, timeout_ms=timeout_ms)
 
+    async def read_once(
+        self, offsets: Mapping[PartitionKey, int], *, finds_starts: bool = False
+    ) -> list[pb.MqttLogPart]:
+        """Ask each leader once, without waiting for records. Partitions that fail are left out."""
+        leader_for = self._environment.metadata.image.leader_broker
+        parts: dict[PartitionKey, pb.MqttLogPart] = {}
+        leaders = {leader.broker_id: leader for key in offsets if (leader := leader_for(*key)) is not None}
+        for leader in leaders.values():
+            positions = positions_of({key: offset for key, offset in offsets.items() if leader_for(*key) is leader})
+            with suppress(LogClusterError):
+                response = await self.read(
+                    leader, pb.ReadMqttLogRequest(positions=positions, finds_starts=finds_starts)
+                )
+                parts |= {(part.position.topic_id, part.position.partition): part for part in response.parts}
+        return [parts[key] for key in offsets if key in parts and not parts[key].HasField("error")]
+
+    async def starts(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
+        """Return the first offsets of the partitions that are available."""
+        parts = await self.read_once(dict.fromkeys(keys, 0), finds_starts=True)
+        return {(part.position.topic_id, part.position.partition): part.next_offset for part in parts}
+
     async def ends(self, topics: Iterable[LogTopic], *, includes_open: bool = False) -> dict[PartitionKey, int]:
         """Return offsets behind all records that were acknowledged before the call, up to any open transaction.
 
@@ -90,7 +112,10 @@ class LogReads:
         for position in request.positions:
             try:
                 item = self._item(position)
-                if request.finds_ends or position.offset < 0:
+                if request.finds_starts:
+                    start = (await self._offsets.find(THIS_NODE, item, Position.EARLIEST)).offset
+                    response.parts.add(position=position, next_offset=start)
+                elif request.finds_ends or position.offset < 0:
                     wanted = Position.LATEST if request.finds_ends else -position.offset
                     offset = await self._find(item, wanted, is_committed_only=not request.includes_open_transactions)
                     response.parts.add(position=position, next_offset=offset)

@@ -17,6 +17,7 @@ from logcluster.broker.mqtt.payload_sweeper import PayloadSweeper
 from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.catalog.absences import Absences
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.budgets import Budgets
@@ -80,6 +81,7 @@ class SessionShard:
             self._on_garbage,
             access.topics.reroute,
             may_publish_will=access.environment.may_publish_will,
+            may_store_backlogs=lambda: access.environment.metadata.image.feature_level >= FEATURE_LEVEL_MAX,
         )
         self._sweeper = PayloadSweeper(writer, self._clock, self.spawn)
         payloads = Payloads(

@@ -92,21 +92,37 @@ class Shares:
         self._suspects = {name: None for name in names if name in shared and not _has_readers(shared[name])}
         for index in range(self._shard.environment.shard_count(MQTT_SESSIONS_TOPIC)):
             if self._suspects:
-                for name in await self._with_members(index):
+                suspects = [name.encode() for name in self._suspects]
+                for name in await self._with_members(pb.FindShareMembersRequest(shard=index, subscriptions=suspects)):
                     self._suspects.pop(name.decode(), None)
         for suspect in self._suspects:
             if suspect in shared:
                 self._sessions.delete(shared[suspect], self._now_ms())
 
-    async def _with_members(self, index: int) -> list[bytes]:
+    async def end_missed(self, session: Session) -> None:
+        """End a session whose backlog is gone. The members of a shared subscription can be told only through theirs.
+
+        Raises:
+            LogClusterError: a shard is unavailable.
+        """
+        if session.is_shared:
+            names, has_members = [session.record.client_id.encode()], False
+            for index in range(self._shard.environment.shard_count(MQTT_SESSIONS_TOPIC)):
+                request = pb.FindShareMembersRequest(shard=index, subscriptions=names, ends_sessions=True)
+                if await self._with_members(request):
+                    has_members = True
+            if has_members:  # the subscription stays as the reason, until their end is committed
+                return
+        self._shard.evictions.delete(session, _missed())
+
+    async def _with_members(self, request: pb.FindShareMembersRequest) -> list[bytes]:
         environment = self._shard.environment
-        request = pb.FindShareMembersRequest(shard=index, subscriptions=[name.encode() for name in self._suspects])
 
         async def remote(channel: Any, timeout_ms: int) -> list[bytes]:
             stub: Any = mqtt_pb2_grpc.MqttShardServiceStub(channel)
             return list((await stub.FindShareMembers(request, timeout=timeout_ms / 1000)).subscriptions)
 
-        locate = partial(environment.locate, MQTT_SESSIONS_TOPIC, index)
+        locate = partial(environment.locate, MQTT_SESSIONS_TOPIC, request.shard)
         return await environment.peers.call(
             locate, local=None, remote=remote, policy=RETRY_POLICY, timeout_ms=REQUEST_TIMEOUT_MS
         )
@@ -114,6 +130,10 @@ class Shares:
     async def find_members(self, request: pb.FindShareMembersRequest) -> pb.FindShareMembersResponse:
         """Serve `FindShareMembers`. Cancellation: atomic."""
         found = [name for name in request.subscriptions if name in self._sessions.index.memberships]
+        if request.ends_sessions and found:
+            for session in list(self._sessions.by_client_id.values()):
+                if any(name in session.subscriptions for name in found):
+                    self._shard.evictions.delete(session, _missed())
         if len(found) < len(request.subscriptions):
             self._shard.following.save()  # only the real leader can commit
             await self._shard.writer.committed()
@@ -121,6 +141,10 @@ class Shares:
 
     def _now_ms(self) -> int:
         return self._shard.environment.clock.now_ms()
+
+
+def _missed() -> MqttError:
+    return MqttError(Reason.QUOTA_EXCEEDED, "the session was full, and the log no longer has its next messages")
 
 
 def _has_readers(session: Session) -> bool:

@@ -48,13 +48,13 @@ class MqttSession:
     subscription_count: int = 0
     """The number of subscriptions."""
     queued_count: int = 0
-    """The messages that wait for the client, including the unacknowledged ones."""
+    """The messages that wait for the client, including the unacknowledged ones. More can wait in their topic."""
     queued_bytes: int = 0
     """The size of the queued messages."""
     unacknowledged_count: int = 0
     """The queued messages that have been sent."""
     dropped_count: int = 0
-    """The messages that did not fit into the queue."""
+    """The messages with QoS 0 that did not fit into the queue."""
     subscriptions: tuple[MqttSubscription, ...] = ()
     """The subscriptions, up to 1 MiB of them. Empty in a list of sessions."""
 

@@ -87,7 +87,7 @@ class InboxHost:
 
     def tick(self, wall_ms: int) -> None:
         """Take back what stalled readers no longer use."""
-        self.held_back = {one: end_ms for one, end_ms in self.held_back.items() if end_ms > wall_ms and one.has_backlog}
+        self.held_back = {one: end_ms for one, end_ms in self.held_back.items() if end_ms > wall_ms and one.has_waiting}
         account = self.budgets.deliveries
         for inbox in list(self.cached):
             if not may_read_ahead(account, inbox.user, account.pool.bytes_max // 8):
@@ -180,7 +180,7 @@ class Inbox:
         return self.tail - self.next + len(self.unfinished)
 
     @property
-    def has_backlog(self) -> bool:
+    def has_waiting(self) -> bool:
         return self.next < self.tail or bool(self._returned)
 
     # Memory
@@ -317,7 +317,7 @@ class Inbox:
         return self.count > 0
 
     def may_exceed_limits(self) -> bool:
-        """Whether the backlog is the broker's doing rather than the client's, and there is disk space for more."""
+        """Whether a pool rather than the client has made the inbox full, and there is disk space for more."""
         return self in self._host.held_back and may_read_ahead(self._host.budgets.queued, self.user)
 
     def note_dropped(self, limit: str) -> None:
@@ -332,12 +332,12 @@ class Inbox:
     def attach(self, reader: Reader) -> None:
         """Start delivering. Everything that an earlier reader has released must be committed."""
         self.readers.append(reader)
-        if self.has_backlog:
+        if self.has_waiting:
             self._host.on_due(self)
 
     def set_paused(self, reader: Reader, is_paused: bool) -> None:
         reader.is_paused = is_paused
-        if self.has_backlog:
+        if self.has_waiting:
             self._host.on_due(self)
 
     def detach(self, reader: Reader) -> None:
@@ -516,7 +516,7 @@ class Inbox:
             self._host.journal.end()
         elif chunk is not None:
             self._note_progress()
-        if chunk is not None and self.has_backlog:
+        if chunk is not None and self.has_waiting:
             self._host.on_due(self)
 
     def _finish(self, sequence: int, chunk: _Chunk, reader: Reader) -> None:

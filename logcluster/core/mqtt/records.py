@@ -37,6 +37,9 @@ PRODUCER: Final = b"i"
 MAPS: Final = b"j"
 WILL_AUTHOR: Final = b"k"
 HAS_PAYLOADS: Final = b"l"
+BACKLOG: Final = b"m"
+START: Final = b"n"
+"""Where a subscription begins that a session has made while it had a backlog."""
 CHUNK: Final = b"x"
 """This kind and those after it stay in the store. A new leader loads the others, in the order of their keys."""
 RETAINED: Final = b"y"
@@ -154,6 +157,13 @@ class CursorsRecord(NamedTuple):
     cursors: tuple[Cursor, ...] = ()
 
 
+class BacklogRecord(NamedTuple):
+    """Positions in the partitions in which a session has a backlog. Only a `START` has a filter."""
+
+    cursors: tuple[Cursor, ...]
+    topic_filter: bytes = b""
+
+
 class MapsRecord(NamedTuple):
     """The default topic and the rules of each `TopicMap` by which a shard reads. The current one is first.
 
@@ -228,6 +238,8 @@ RECORD_TYPES: Final[dict[bytes, type[tuple[object, ...]]]] = {
     PRODUCER: Identity,
     MAPS: MapsRecord,
     WILL_AUTHOR: WillAuthor,
+    BACKLOG: BacklogRecord,
+    START: BacklogRecord,
     CHUNK: ChunkRecord,
     RETAINED: RetainedRecord,
 }
@@ -244,9 +256,9 @@ def number_of(key: bytes) -> int:
     return int.from_bytes(key[1:9])
 
 
-def subscription_key(session_id: int, topic_filter: bytes) -> bytes:
+def subscription_key(session_id: int, topic_filter: bytes, kind: bytes = SUBSCRIPTION) -> bytes:
     # Short keys let one batch delete all subscriptions of a session.
-    return numbered_key(SUBSCRIPTION, session_id) + blake2b(topic_filter, digest_size=12).digest()
+    return numbered_key(kind, session_id) + blake2b(topic_filter, digest_size=12).digest()
 
 
 def packet_id_key(session_id: int, packet_id: int) -> bytes:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from logcluster.core.mqtt.cursors import PartitionKey
 from logcluster.core.mqtt.filter_tree import FilterTree, shrink
 from logcluster.core.mqtt.forwarding import Staged
 from logcluster.core.mqtt.inbox import Inbox
@@ -23,6 +25,19 @@ CACHED_TARGET_BYTES: Final = 140
 CACHED_MATCH_BYTES: Final = 16
 
 
+@dataclass(slots=True)
+class Backlog:
+    """The messages that wait in the log for room in a session's inbox.
+
+    Attributes:
+        offsets: the next record to consider in each partition that has some.
+        starts: by filter, where the subscriptions begin that are newer than the backlog.
+    """
+
+    offsets: dict[PartitionKey, int] = field(default_factory=dict)
+    starts: dict[bytes, dict[PartitionKey, int]] = field(default_factory=dict)
+
+
 class Session:
     """A client's session, or a shared subscription with its one filter.
 
@@ -35,6 +50,7 @@ class Session:
     """
 
     __slots__ = (
+        "backlog",
         "id",
         "inbox",
         "noted_ms",
@@ -54,6 +70,7 @@ class Session:
         self.producer: Identity | None = None
         self.reader: Reader | None = None
         self.inbox: Inbox | None = None
+        self.backlog: Backlog | None = None
         self.noted_ms: int | None = None
         self.will_author = ""
 
@@ -172,6 +189,9 @@ class SubscriptionIndex:
     def _forget_matches(self) -> None:
         self.cached.clear()
         self._cached_bytes = 0
+
+    def has_match(self, session: Session, topic: bytes) -> bool:
+        return any(topic_filter in session.subscriptions for topic_filter in self._tree.match(topic))
 
     def targets(self, topic: bytes) -> tuple[Target, ...]:
         """Return the sessions that subscribe to a topic, in the order of their IDs."""

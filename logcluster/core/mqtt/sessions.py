@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from heapq import heapify, heappop, heappush
@@ -15,7 +15,9 @@ from typing import Any, Final, NamedTuple
 from zlib import crc32
 
 from logcluster.core.mqtt import records
+from logcluster.core.mqtt.backlog import Backlogs
 from logcluster.core.mqtt.budgets import PACKET_ID_BYTES, check_room, message_bytes, session_bytes, subscription_bytes
+from logcluster.core.mqtt.cursors import PartitionKey
 from logcluster.core.mqtt.filter_tree import shrink
 from logcluster.core.mqtt.forwarding import Forwarding, Line, Staged, Waiter
 from logcluster.core.mqtt.inbox import Inbox, InboxHost
@@ -61,6 +63,7 @@ class Sessions:
     Args:
         on_garbage: called with the ID of a deleted session when the store has all chunks that it left behind.
         may_publish_will: authorizes a will that is due, by its author, client ID and topic.
+        may_store_backlogs: see `Backlogs`.
 
     Attributes:
         orphans: the sessions that have an owner but no reader.
@@ -76,7 +79,9 @@ class Sessions:
         reroute: Callable[[LogMessage], LogMessage],
         *,
         may_publish_will: Callable[[str, str, bytes], bool],
+        may_store_backlogs: Callable[[], bool] = lambda: True,
     ) -> None:
+        self.backlogs = Backlogs(host.journal, may_store_backlogs)
         self.host = host
         self.forwarding = forwarding
         self.limits = limits
@@ -125,6 +130,8 @@ class Sessions:
             self._by_id[number].will_author = record.author
         elif kind == records.PRODUCER:
             self._by_id[number].producer = record
+        elif kind in (records.BACKLOG, records.START):
+            self.backlogs.restore(self._by_id[number], key, record)
         elif kind == records.GARBAGE:
             self.garbage[number] = None
             self._last_id = max(self._last_id, number)
@@ -180,6 +187,7 @@ class Sessions:
         self.by_client_id, self._by_id, self.shared, self.orphans = {}, {}, {}, {}
         self.index, self._deadlines = SubscriptionIndex(), []
         self._checksums.clear()
+        self.backlogs.sessions.clear()
         self.host.discard()
         self.forwarding.discard()
 
@@ -189,6 +197,11 @@ class Sessions:
                 self.host, session.id, InboxRecord(), session.record.principal, is_shared=session.is_shared
             )
         return session.inbox
+
+    def fill(self, session: Session) -> float:
+        """Return the fraction of a session's inbox that is in use."""
+        inbox = session.inbox
+        return 0 if inbox is None else self.limits.fill(inbox.count - inbox.purged_count, inbox.size_bytes)
 
     def save(self, session: Session, record: SessionRecord) -> None:
         self._set_record(session, record)
@@ -439,8 +452,10 @@ class Sessions:
             for topic_filter, qos, *_ in subscriptions
         ]
 
-    def subscribe(self, session: Session, subscription: Subscription) -> None:
-        """Add or replace a subscription. The caller ends the operation."""
+    def subscribe(self, session: Session, subscription: Subscription, cursors: Mapping[PartitionKey, int]) -> None:
+        """Add a subscription at the shard's cursors, or replace one. The caller ends the operation."""
+        if session.backlog is not None and subscription.topic_filter not in session.subscriptions:
+            self.backlogs.note_start(session, subscription.topic_filter, cursors)
         self._add_subscription(session, subscription)
         self._journal.put(records.subscription_key(session.id, subscription.topic_filter), subscription)
 
@@ -461,6 +476,10 @@ class Sessions:
         self.index.remove(session, topic_filter)
         self._budgets.sessions.add(session.record.principal, -subscription_bytes(topic_filter))
         self._journal.delete(records.subscription_key(session.id, topic_filter))
+        if session.backlog is not None:
+            self.backlogs.forget_start(session, topic_filter)
+            if not session.subscriptions:
+                self.backlogs.delete(session)
 
     # QoS 2 from the client
 

@@ -58,6 +58,12 @@ class Start:
                 self.unsent.pop(index, None)
             earlier.add(one.topic_filter)
 
+    def refuse(self, subscription: Subscription) -> None:
+        for index in self.begun:
+            if self.subscriptions[index] is subscription:
+                self.codes[index] = Reason.QUOTA_EXCEEDED
+                self.unsent.pop(index, None)
+
     def refuse_unsent(self) -> None:
         while self.unsent:
             self.codes[self.unsent.popitem()[0]] = Reason.QUOTA_EXCEEDED

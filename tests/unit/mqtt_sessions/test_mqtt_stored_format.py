@@ -36,6 +36,8 @@ STORED = [
     (records.RETAINED, records.RetainedRecord(b"i", 1, 2, 0, b"b", "u"), "96c40169010200c40162a175"),
     (records.WILL_AUTHOR, records.WillAuthor("a"), "91a161"),
     (records.HAS_PAYLOADS, records.Mark(), "90"),
+    (records.BACKLOG, records.BacklogRecord((records.Cursor(b"i", 1, 2),)), "929194c40169010200c400"),
+    (records.START, records.BacklogRecord((), b"#"), "9290c40123"),
     (records.HOLDERS, records.HoldersRecord([b"k"]), "9191c4016b"),
     (records.PAYLOAD, records.PayloadRecord(b"p"), "91c40170"),
 ]

@@ -19,6 +19,7 @@ from logcluster.client.context import Context
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import is_expired
 from logcluster.core.mqtt.records import (
+    BacklogRecord,
     ChunkRecord,
     Cursor,
     CursorsRecord,
@@ -39,7 +40,7 @@ ReadShard = Callable[[Sequence[bytes]], AsyncIterator[list[Pair]]]
 
 TOPICS: Final = {sections.MQTT_SESSIONS: MQTT_SESSIONS_TOPIC, sections.MQTT_RETAINED: MQTT_RETAINED_TOPIC}
 _COUNTED: Final = {sections.MQTT_SESSIONS: "mqtt_sessions", sections.MQTT_RETAINED: "retained_messages"}
-_OF_A_SESSION: Final = (records.SUBSCRIPTION, records.INBOX, records.CHUNK)
+_OF_A_SESSION: Final = (records.SUBSCRIPTION, records.INBOX, records.BACKLOG, records.START, records.CHUNK)
 _NOT_SAVED: Final = (records.GARBAGE, records.PRODUCER, records.PACKET_ID, records.WILL_AUTHOR)
 _KINDS: Final = tuple(kind for kind in records.RECORD_TYPES if kind not in _NOT_SAVED)
 
@@ -119,7 +120,7 @@ class ShardTranslation:
             case InboxRecord() if records.number_of(key) in self._connected:
                 # ablation restore-mqtt-unacknowledged: record._replace(unfinished=())
                 return record._replace(repeat_end=record.tail)
-            case CursorsRecord():
+            case CursorsRecord() | BacklogRecord():
                 return record._replace(cursors=tuple(self._cursors(record.cursors)))
             case LineRecord():
                 return self._note_line(record)

@@ -92,4 +92,5 @@ def draw_settings(rng: random.Random) -> dict[str, Any]:
         "mqtt.partitions": rng.choice((1, 2, 3)),
         "mqtt.topics": f"b/#={LOG_TOPICS[1]}",
         "mqtt.receive_max": rng.choice((2, 8, 1_024)),
+        "mqtt.queued_messages_max": rng.choice((12, 30, 1_000_000)),
     }

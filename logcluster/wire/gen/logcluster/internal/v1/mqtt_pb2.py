@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as logcluster_dot_v1_dot_errors__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!logcluster/internal/v1/mqtt.proto\x12\x16logcluster.internal.v1\x1a\x1alogcluster/v1/errors.proto\"~\n\x19\x41ttachMqttListenerRequest\x12\r\n\x05shard\x18\x01 \x01(\x05\x12\x11\n\tbroker_id\x18\x02 \x01(\x05\x12\x16\n\x0eincarnation_id\x18\x03 \x01(\x0c\x12\x13\n\x0blink_number\x18\x04 \x01(\x03\x12\x12\n\noperations\x18\x05 \x01(\x0c\",\n\x1a\x41ttachMqttListenerResponse\x12\x0e\n\x06\x65vents\x18\x01 \x01(\x0c\"F\n\x0fMqttLogPosition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\"\x99\x01\n\x12ReadMqttLogRequest\x12:\n\tpositions\x18\x01 \x03(\x0b\x32\'.logcluster.internal.v1.MqttLogPosition\x12\x0f\n\x07wait_ms\x18\x02 \x01(\x05\x12\x12\n\nfinds_ends\x18\x03 \x01(\x08\x12\"\n\x1aincludes_open_transactions\x18\x04 \x01(\x08\"\xbc\x01\n\x0bMqttLogPart\x12\x39\n\x08position\x18\x01 \x01(\x0b\x32\'.logcluster.internal.v1.MqttLogPosition\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x03 \x01(\x0c\x12\x0f\n\x07\x61\x62orted\x18\x04 \x03(\x03\x12\x10\n\x08is_reset\x18\x05 \x01(\x08\x12)\n\x05\x65rror\x18\x06 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"I\n\x13ReadMqttLogResponse\x12\x32\n\x05parts\x18\x01 \x03(\x0b\x32#.logcluster.internal.v1.MqttLogPart\"4\n\rRetainedQuery\x12\x14\n\x0ctopic_filter\x18\x01 \x01(\x0c\x12\r\n\x05start\x18\x02 \x01(\x0c\"\x84\x01\n\x13\x46indRetainedRequest\x12\x36\n\x07queries\x18\x01 \x03(\x0b\x32%.logcluster.internal.v1.RetainedQuery\x12\x35\n\x04\x65nds\x18\x02 \x03(\x0b\x32\'.logcluster.internal.v1.MqttLogPosition\"U\n\x0cRetainedPage\x12\x0e\n\x06topics\x18\x01 \x03(\x0c\x12\x0f\n\x07records\x18\x02 \x03(\x0c\x12\x16\n\tresume_at\x18\x03 \x01(\x0cH\x00\x88\x01\x01\x42\x0c\n\n_resume_at\"n\n\x14\x46indRetainedResponse\x12\x33\n\x05pages\x18\x01 \x03(\x0b\x32$.logcluster.internal.v1.RetainedPage\x12\r\n\x05users\x18\x02 \x03(\t\x12\x12\n\nuser_bytes\x18\x03 \x03(\x03\"?\n\x17\x46indShareMembersRequest\x12\r\n\x05shard\x18\x01 \x01(\x05\x12\x15\n\rsubscriptions\x18\x02 \x03(\x0c\"1\n\x18\x46indShareMembersResponse\x12\x15\n\rsubscriptions\x18\x01 \x03(\x0c\"5\n\x15ReleaseMqttLogRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05shard\x18\x02 \x01(\x05\"R\n\x16ReleaseMqttLogResponse\x12\x38\n\x07\x63ursors\x18\x01 \x03(\x0b\x32\'.logcluster.internal.v1.MqttLogPosition2\xce\x04\n\x10MqttShardService\x12\x7f\n\x12\x41ttachMqttListener\x12\x31.logcluster.internal.v1.AttachMqttListenerRequest\x1a\x32.logcluster.internal.v1.AttachMqttListenerResponse(\x01\x30\x01\x12\x66\n\x0bReadMqttLog\x12*.logcluster.internal.v1.ReadMqttLogRequest\x1a+.logcluster.internal.v1.ReadMqttLogResponse\x12i\n\x0c\x46indRetained\x12+.logcluster.internal.v1.FindRetainedRequest\x1a,.logcluster.internal.v1.FindRetainedResponse\x12u\n\x10\x46indShareMembers\x12/.logcluster.internal.v1.FindShareMembersRequest\x1a\x30.logcluster.internal.v1.FindShareMembersResponse\x12o\n\x0eReleaseMqttLog\x12-.logcluster.internal.v1.ReleaseMqttLogRequest\x1a..logcluster.internal.v1.ReleaseMqttLogResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!logcluster/internal/v1/mqtt.proto\x12\x16logcluster.internal.v1\x1a\x1alogcluster/v1/errors.proto\"~\n\x19\x41ttachMqttListenerRequest\x12\r\n\x05shard\x18\x01 \x01(\x05\x12\x11\n\tbroker_id\x18\x02 \x01(\x05\x12\x16\n\x0eincarnation_id\x18\x03 \x01(\x0c\x12\x13\n\x0blink_number\x18\x04 \x01(\x03\x12\x12\n\noperations\x18\x05 \x01(\x0c\",\n\x1a\x41ttachMqttListenerResponse\x12\x0e\n\x06\x65vents\x18\x01 \x01(\x0c\"F\n\x0fMqttLogPosition\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\"\xaf\x01\n\x12ReadMqttLogRequest\x12:\n\tpositions\x18\x01 \x03(\x0b\x32\'.logcluster.internal.v1.MqttLogPosition\x12\x0f\n\x07wait_ms\x18\x02 \x01(\x05\x12\x12\n\nfinds_ends\x18\x03 \x01(\x08\x12\"\n\x1aincludes_open_transactions\x18\x04 \x01(\x08\x12\x14\n\x0c\x66inds_starts\x18\x05 \x01(\x08\"\xbc\x01\n\x0bMqttLogPart\x12\x39\n\x08position\x18\x01 \x01(\x0b\x32\'.logcluster.internal.v1.MqttLogPosition\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x03 \x01(\x0c\x12\x0f\n\x07\x61\x62orted\x18\x04 \x03(\x03\x12\x10\n\x08is_reset\x18\x05 \x01(\x08\x12)\n\x05\x65rror\x18\x06 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\"I\n\x13ReadMqttLogResponse\x12\x32\n\x05parts\x18\x01 \x03(\x0b\x32#.logcluster.internal.v1.MqttLogPart\"4\n\rRetainedQuery\x12\x14\n\x0ctopic_filter\x18\x01 \x01(\x0c\x12\r\n\x05start\x18\x02 \x01(\x0c\"\x84\x01\n\x13\x46indRetainedRequest\x12\x36\n\x07queries\x18\x01 \x03(\x0b\x32%.logcluster.internal.v1.RetainedQuery\x12\x35\n\x04\x65nds\x18\x02 \x03(\x0b\x32\'.logcluster.internal.v1.MqttLogPosition\"U\n\x0cRetainedPage\x12\x0e\n\x06topics\x18\x01 \x03(\x0c\x12\x0f\n\x07records\x18\x02 \x03(\x0c\x12\x16\n\tresume_at\x18\x03 \x01(\x0cH\x00\x88\x01\x01\x42\x0c\n\n_resume_at\"n\n\x14\x46indRetainedResponse\x12\x33\n\x05pages\x18\x01 \x03(\x0b\x32$.logcluster.internal.v1.RetainedPage\x12\r\n\x05users\x18\x02 \x03(\t\x12\x12\n\nuser_bytes\x18\x03 \x03(\x03\"V\n\x17\x46indShareMembersRequest\x12\r\n\x05shard\x18\x01 \x01(\x05\x12\x15\n\rsubscriptions\x18\x02 \x03(\x0c\x12\x15\n\rends_sessions\x18\x03 \x01(\x08\"1\n\x18\x46indShareMembersResponse\x12\x15\n\rsubscriptions\x18\x01 \x03(\x0c\"5\n\x15ReleaseMqttLogRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05shard\x18\x02 \x01(\x05\"R\n\x16ReleaseMqttLogResponse\x12\x38\n\x07\x63ursors\x18\x01 \x03(\x0b\x32\'.logcluster.internal.v1.MqttLogPosition2\xce\x04\n\x10MqttShardService\x12\x7f\n\x12\x41ttachMqttListener\x12\x31.logcluster.internal.v1.AttachMqttListenerRequest\x1a\x32.logcluster.internal.v1.AttachMqttListenerResponse(\x01\x30\x01\x12\x66\n\x0bReadMqttLog\x12*.logcluster.internal.v1.ReadMqttLogRequest\x1a+.logcluster.internal.v1.ReadMqttLogResponse\x12i\n\x0c\x46indRetained\x12+.logcluster.internal.v1.FindRetainedRequest\x1a,.logcluster.internal.v1.FindRetainedResponse\x12u\n\x10\x46indShareMembers\x12/.logcluster.internal.v1.FindShareMembersRequest\x1a\x30.logcluster.internal.v1.FindShareMembersResponse\x12o\n\x0eReleaseMqttLog\x12-.logcluster.internal.v1.ReleaseMqttLogRequest\x1a..logcluster.internal.v1.ReleaseMqttLogResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -29,27 +29,27 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_MQTTLOGPOSITION']._serialized_start=263
   _globals['_MQTTLOGPOSITION']._serialized_end=333
   _globals['_READMQTTLOGREQUEST']._serialized_start=336
-  _globals['_READMQTTLOGREQUEST']._serialized_end=489
-  _globals['_MQTTLOGPART']._serialized_start=492
-  _globals['_MQTTLOGPART']._serialized_end=680
-  _globals['_READMQTTLOGRESPONSE']._serialized_start=682
-  _globals['_READMQTTLOGRESPONSE']._serialized_end=755
-  _globals['_RETAINEDQUERY']._serialized_start=757
-  _globals['_RETAINEDQUERY']._serialized_end=809
-  _globals['_FINDRETAINEDREQUEST']._serialized_start=812
-  _globals['_FINDRETAINEDREQUEST']._serialized_end=944
-  _globals['_RETAINEDPAGE']._serialized_start=946
-  _globals['_RETAINEDPAGE']._serialized_end=1031
-  _globals['_FINDRETAINEDRESPONSE']._serialized_start=1033
-  _globals['_FINDRETAINEDRESPONSE']._serialized_end=1143
-  _globals['_FINDSHAREMEMBERSREQUEST']._serialized_start=1145
-  _globals['_FINDSHAREMEMBERSREQUEST']._serialized_end=1208
-  _globals['_FINDSHAREMEMBERSRESPONSE']._serialized_start=1210
-  _globals['_FINDSHAREMEMBERSRESPONSE']._serialized_end=1259
-  _globals['_RELEASEMQTTLOGREQUEST']._serialized_start=1261
-  _globals['_RELEASEMQTTLOGREQUEST']._serialized_end=1314
-  _globals['_RELEASEMQTTLOGRESPONSE']._serialized_start=1316
-  _globals['_RELEASEMQTTLOGRESPONSE']._serialized_end=1398
-  _globals['_MQTTSHARDSERVICE']._serialized_start=1401
-  _globals['_MQTTSHARDSERVICE']._serialized_end=1991
+  _globals['_READMQTTLOGREQUEST']._serialized_end=511
+  _globals['_MQTTLOGPART']._serialized_start=514
+  _globals['_MQTTLOGPART']._serialized_end=702
+  _globals['_READMQTTLOGRESPONSE']._serialized_start=704
+  _globals['_READMQTTLOGRESPONSE']._serialized_end=777
+  _globals['_RETAINEDQUERY']._serialized_start=779
+  _globals['_RETAINEDQUERY']._serialized_end=831
+  _globals['_FINDRETAINEDREQUEST']._serialized_start=834
+  _globals['_FINDRETAINEDREQUEST']._serialized_end=966
+  _globals['_RETAINEDPAGE']._serialized_start=968
+  _globals['_RETAINEDPAGE']._serialized_end=1053
+  _globals['_FINDRETAINEDRESPONSE']._serialized_start=1055
+  _globals['_FINDRETAINEDRESPONSE']._serialized_end=1165
+  _globals['_FINDSHAREMEMBERSREQUEST']._serialized_start=1167
+  _globals['_FINDSHAREMEMBERSREQUEST']._serialized_end=1253
+  _globals['_FINDSHAREMEMBERSRESPONSE']._serialized_start=1255
+  _globals['_FINDSHAREMEMBERSRESPONSE']._serialized_end=1304
+  _globals['_RELEASEMQTTLOGREQUEST']._serialized_start=1306
+  _globals['_RELEASEMQTTLOGREQUEST']._serialized_end=1359
+  _globals['_RELEASEMQTTLOGRESPONSE']._serialized_start=1361
+  _globals['_RELEASEMQTTLOGRESPONSE']._serialized_end=1443
+  _globals['_MQTTSHARDSERVICE']._serialized_start=1446
+  _globals['_MQTTSHARDSERVICE']._serialized_end=2036
 # @@protoc_insertion_point(module_scope)

@@ -106,11 +106,14 @@ class ReadMqttLogRequest(_message.Message):
     WAIT_MS_FIELD_NUMBER: _builtins.int
     FINDS_ENDS_FIELD_NUMBER: _builtins.int
     INCLUDES_OPEN_TRANSACTIONS_FIELD_NUMBER: _builtins.int
+    FINDS_STARTS_FIELD_NUMBER: _builtins.int
     wait_ms: _builtins.int
     finds_ends: _builtins.bool
     """Return the last stable offsets as `next_offset`, and no records."""
     includes_open_transactions: _builtins.bool
     """With `finds_ends`, return the high watermarks instead."""
+    finds_starts: _builtins.bool
+    """Return the first offsets as `next_offset`, and no records."""
     @_builtins.property
     def positions(self) -> _containers.RepeatedCompositeFieldContainer[Global___MqttLogPosition]: ...
     def __init__(
@@ -120,10 +123,11 @@ class ReadMqttLogRequest(_message.Message):
         wait_ms: _builtins.int = ...,
         finds_ends: _builtins.bool = ...,
         includes_open_transactions: _builtins.bool = ...,
+        finds_starts: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["finds_ends", b"finds_ends", "includes_open_transactions", b"includes_open_transactions", "positions", b"positions", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["finds_ends", b"finds_ends", "finds_starts", b"finds_starts", "includes_open_transactions", b"includes_open_transactions", "positions", b"positions", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -310,7 +314,10 @@ class FindShareMembersRequest(_message.Message):
 
     SHARD_FIELD_NUMBER: _builtins.int
     SUBSCRIPTIONS_FIELD_NUMBER: _builtins.int
+    ENDS_SESSIONS_FIELD_NUMBER: _builtins.int
     shard: _builtins.int
+    ends_sessions: _builtins.bool
+    """End the sessions of the members, because these subscriptions have missed messages."""
     @_builtins.property
     def subscriptions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
     def __init__(
@@ -318,10 +325,11 @@ class FindShareMembersRequest(_message.Message):
         *,
         shard: _builtins.int = ...,
         subscriptions: _abc.Iterable[_builtins.bytes] | None = ...,
+        ends_sessions: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["shard", b"shard", "subscriptions", b"subscriptions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ends_sessions", b"ends_sessions", "shard", b"shard", "subscriptions", b"subscriptions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
