@@ -91,6 +91,7 @@ class Join(_Item, tag=8):
     topic_filter: bytes
     window: int
     principal: str
+    packet_bytes_max: int = 0
 
 
 class Leave(_Item, tag=9):
@@ -105,6 +106,7 @@ class Settle(_Item, tag=10):
     direct_bytes: int
     sent_bytes: int
     is_paused: bool
+    denied_count: int = 0
 
 
 class UseProducer(_Item, tag=11):
@@ -126,6 +128,7 @@ class Response(_Item, tag=1):
     Attributes:
         codes: a reason code for each filter; for `Connect`, the Session Present flag.
         shared: for `Connect`, the session's shared subscriptions.
+        topic_filters: for `Connect`, the filters of its other subscriptions.
     """
 
     number: int
@@ -133,6 +136,7 @@ class Response(_Item, tag=1):
     message: str = ""
     codes: tuple[int, ...] = ()
     shared: tuple[Subscription, ...] = ()
+    topic_filters: tuple[bytes, ...] = ()
 
 
 class Deliver(_Item, tag=2):

@@ -173,4 +173,5 @@ def session_request(connect: p.Connect, terms: Terms, assigned_id: str | None) -
     is_kept = is_bridge and not connect.clean_start and Property.SESSION_EXPIRY not in connect.properties
     receive_max = connect.properties.get(Property.RECEIVE_MAXIMUM, BRIDGE_RECEIVE_MAX if is_bridge else 65_535)
     expiry_s = NEVER_EXPIRES if is_kept else terms.expiry_s
-    return SessionRequest(connect.clean_start, expiry_s, receive_max, will, is_bridge)
+    packet_bytes_max = connect.properties.get(Property.MAXIMUM_PACKET_SIZE, 0)
+    return SessionRequest(connect.clean_start, expiry_s, receive_max, will, is_bridge, packet_bytes_max)

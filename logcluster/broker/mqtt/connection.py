@@ -20,6 +20,8 @@ from logcluster.wire import mqtt_link as wire
 
 MEMBER_WINDOW_MAX: Final = 250
 """Limits what a slow member of a shared subscription keeps from the others."""
+IDENTIFIER_BYTES_MAX: Final = 7
+"""What a subscription identifier can add to a packet, including its two lengths."""
 
 
 def error_of(response: wire.Response) -> MqttError | None:
@@ -36,11 +38,13 @@ class SessionAttachment(Attachment):
         producer: the producer epoch that the shard has stored for this connection.
         is_in_doubt: a message has had an unknown outcome, so it may yet be appended.
         is_cut_off, delivers_early: see `ClientSession`.
+        topic_filters: of the session's subscriptions, apart from the shared ones.
     """
 
     __slots__ = (
         "_client_id", "_is_closed", "_is_connected", "_links", "_receive_max", "_was_sent", "delivers_early", "error",
-        "is_cut_off", "is_in_doubt", "members", "principal", "producer", "receiver", "staged_bytes", "window",
+        "is_cut_off", "is_in_doubt", "members", "packet_bytes_max", "principal", "producer", "receiver", "staged_bytes",
+        "topic_filters", "window",
     )  # fmt: skip
 
     def __init__(self, links: Links, client_id: str, principal: str, receive_max: int) -> None:
@@ -49,7 +53,8 @@ class SessionAttachment(Attachment):
         self.members: dict[bytes, Member] = {}
         self.receiver: Receiver | None = None
         self.error: MqttError | None = None
-        self.staged_bytes = 0
+        self.topic_filters: tuple[bytes, ...] = ()
+        self.staged_bytes = self.packet_bytes_max = 0
         self.producer: Identity | None = None
         self.is_in_doubt = self.is_cut_off = self.delivers_early = False
         self.principal = principal
@@ -137,7 +142,8 @@ class SessionAttachment(Attachment):
         response = await self.call(
             wire.Connect(self.handle, self.next_number(), *wanted, will, delay_s, producer, author)
         )
-        self.producer = producer
+        self.producer, self.packet_bytes_max = producer, request.packet_bytes_max
+        self.topic_filters = response.topic_filters
         for subscription in response.shared:
             self.join(subscription)
         return bool(response.codes[0])
@@ -179,11 +185,19 @@ class SessionAttachment(Attachment):
     def join(self, subscription: Subscription) -> Member:
         """Read from a shared subscription, or change the options of a membership."""
         member = self.members.get(subscription.topic_filter)
+        if member is not None and member.packet_bytes_max != self.member_bytes_max(subscription):
+            self.leave(subscription.topic_filter)
+            member = None
         if member is None:
             window = min(self._receive_max, MEMBER_WINDOW_MAX)
             member = self.members[subscription.topic_filter] = Member(self._links, self, subscription, window)
         member.source.subscription = subscription
         return member
+
+    def member_bytes_max(self, subscription: Subscription) -> int:
+        """Return the largest packet of a shared subscription, before this member's options are applied, or 0."""
+        added_bytes = IDENTIFIER_BYTES_MAX if subscription.identifier else 0
+        return max(self.packet_bytes_max - added_bytes, 1) if self.packet_bytes_max else 0
 
     def leave(self, topic_filter: bytes) -> None:
         if (member := self.members.pop(topic_filter, None)) is not None:
@@ -228,17 +242,19 @@ class Member(Attachment):
         joined: completes when the shared subscription first exists, or is refused.
     """
 
-    __slots__ = ("_session", "_topic_filter", "_window", "joined", "source")
+    __slots__ = ("_session", "_topic_filter", "_window", "joined", "packet_bytes_max", "source")
 
     def __init__(self, links: Links, session: SessionAttachment, subscription: Subscription, window: int) -> None:
         super().__init__(*links.place(subscription.topic_filter.decode()))
         self.source = Source(self.report_request(), subscription)
         self.joined: asyncio.Future[MqttError | None] = asyncio.get_running_loop().create_future()
         self._session, self._topic_filter, self._window = session, subscription.topic_filter, window
+        self.packet_bytes_max = session.member_bytes_max(subscription)
         self._join()
 
     def _join(self) -> None:
-        request = wire.Join(self.handle, self.next_number(), self._topic_filter, self._window, self._session.principal)
+        terms = self._window, self._session.principal, self.packet_bytes_max
+        request = wire.Join(self.handle, self.next_number(), self._topic_filter, *terms)
         self.request(request, self._on_joined)
 
     def _on_joined(self, response: wire.Response) -> None:

@@ -174,10 +174,17 @@ class Listeners:
             if operation.is_paused != reader.is_paused:
                 session.inbox.set_paused(reader, operation.is_paused)
             session.inbox.settle(reader, operation.received, operation.finished)
+            if operation.denied_count or reader.denied_count:
+                self._note_denied(session, session.inbox, reader, operation.denied_count)
             if session.backlog is not None:
                 self.backlogs.wake(session)
             if self._sessions.host.starved:
                 self.shard.wake_starved(1)
+
+    def _note_denied(self, session: Session, inbox: Inbox, reader: Reader, count: int) -> None:
+        if inbox.note_denied(reader, count, self._clock.monotonic_ms()) > self.shard.environment.failure_grace_ms:
+            reason = "the messages of a denied subscription block those of the others"
+            self.shard.evictions.delete(session, MqttError(Reason.NOT_AUTHORIZED, reason))
 
     def _request(
         self,
@@ -274,9 +281,9 @@ class Listeners:
         self._journal.end()
         self._attach(link, session, reader)
         shared = tuple(one for name, one in session.subscriptions.items() if name.startswith(SHARE_PREFIX))
-        response = wire.Response(
-            request.handle, request.number, codes=(int(session.record.was_present),), shared=shared
-        )
+        others = tuple(name for name in session.subscriptions if not name.startswith(SHARE_PREFIX))
+        codes = (int(session.record.was_present),)
+        response = wire.Response(request.handle, request.number, codes=codes, shared=shared, topic_filters=others)
 
         def accept() -> None:
             self._journal.after(partial(link.send, response))
@@ -335,7 +342,7 @@ class Listeners:
             if not link.is_open or request.handle not in link.joining:
                 return None
             del link.joining[request.handle]
-            reader = Reader(link, request.handle, request.window, request.principal)
+            reader = Reader(link, request.handle, request.window, request.principal, request.packet_bytes_max)
             link.attached[request.handle] = session, reader
             return reader
 

@@ -20,12 +20,12 @@ from logcluster.core.catalog.absences import Absences
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.mqtt import records
-from logcluster.core.mqtt.budgets import Budgets
+from logcluster.core.mqtt.budgets import Budgets, Limits
 from logcluster.core.mqtt.forwarding import Forwarding, Line
 from logcluster.core.mqtt.inbox import Inbox, InboxHost
 from logcluster.core.mqtt.payloads import Payloads
 from logcluster.core.mqtt.session import Session
-from logcluster.core.mqtt.sessions import Limits, Sessions
+from logcluster.core.mqtt.sessions import Sessions
 from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.model.invariants import InvariantViolation
@@ -147,7 +147,7 @@ class SessionShard:
         return Limits(share, settings.subscriptions_max, settings.queued_messages_max, settings.queued_bytes_max)
 
     def on_settings_changed(self) -> None:
-        self.sessions.limits = self._limits()
+        self.sessions.limits = self._host.limits = self._limits()
 
     # Inboxes
 

@@ -211,6 +211,11 @@ class Access:
             return True
         return not (operation in _NEVER_INTERNAL and is_internal(name)) and self._is_allowed(caller, operation, name)
 
+    @property
+    def rules(self) -> RightsImage | None:
+        """The present users and ACLs. A decision holds for as long as this is the same object."""
+        return self._rights()
+
     def author_of(self, caller: Caller) -> str:
         """Return what to store with a deferred write of a caller whose request has passed `check`."""
         if caller.is_node or self._authorizer.is_open:

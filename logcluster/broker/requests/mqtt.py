@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
@@ -31,7 +31,7 @@ from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
 from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.requests import SEND_ON_SUBSCRIBE, SEND_TO_BRIDGE, SessionRequest, Subscription, belongs_to
 from logcluster.core.mqtt.session import SHARE_ID_PREFIX
-from logcluster.core.mqtt.topics import is_bridge_state, split_share
+from logcluster.core.mqtt.topics import SHARE_PREFIX, is_bridge_state, matches, split_share
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import KIB
@@ -43,6 +43,7 @@ CONNECT_TIMEOUT_MS: Final = 15_000
 STAGED_BYTES_MAX: Final = 1024 * KIB
 """A connection with this many bytes of unacknowledged QoS 2 messages is not read."""
 BACKLOG_DELAY_MS: Final = 20
+DENIAL_CHECK_MS: Final = 1_000
 FILTERS_PER_REQUEST: Final = 100
 SHARED_QOS_MAX: Final = 1
 SMALL_REQUEST_BYTES: Final = 4 * KIB
@@ -150,11 +151,28 @@ class MqttRequests:
             self.scope.spawn(self.topics.create_missing(), name="create-topics")
 
 
+class _Denial:
+    """What waits for a client's permission, apart from `Window.denied`.
+
+    Attributes:
+        rules: those by which it was denied.
+        memberships: the shared subscriptions that the client has left for now.
+        has_permitted: whether the client may read any of its other subscriptions, if that is known.
+    """
+
+    __slots__ = ("has_permitted", "memberships", "rules", "timer")
+
+    def __init__(self, rules: object, timer: asyncio.TimerHandle) -> None:
+        self.rules, self.timer = rules, timer
+        self.memberships: dict[bytes, Subscription] = {}
+        self.has_permitted: bool | None = None
+
+
 class MqttSession:
-    """Implements `ClientSession`."""
+    """Implements `ClientSession` and `ReadRights`."""
 
     __slots__ = (
-        "_alias_bytes", "_attachment", "_caller", "_client_id", "_congested", "_delivery_timer", "_pool",
+        "_alias_bytes", "_attachment", "_caller", "_client_id", "_congested", "_delivery_timer", "_denial", "_pool",
         "_publish_at_ms", "_requests", "_unconfirmed", "expiry_s", "is_present",
     )  # fmt: skip
 
@@ -169,6 +187,7 @@ class MqttSession:
         self._unconfirmed = requests.environment.pools["unconfirmed_messages"]
         self._publish_at_ms = self._alias_bytes = 0
         self._delivery_timer: asyncio.TimerHandle | None = None
+        self._denial: _Denial | None = None
         for topic_filter in list(attachment.members):
             self._check_membership(topic_filter)
         # The caller's debt carries over, so that reconnecting does not escape a quota.
@@ -273,6 +292,7 @@ class MqttSession:
         with self._holding(one.topic_filter for one in subscriptions):
             results = await self._subscribe(subscriptions)
         self._attachment.delivers_early = False
+        self._retry_denied()
         return results
 
     async def _subscribe(self, subscriptions: Sequence[Subscription]) -> list[int | MqttError]:
@@ -283,8 +303,13 @@ class MqttSession:
             attachment = self._attachment
             codes: Iterator[int] = iter(())
             if valid:
+                known = set(attachment.topic_filters)  # the messages of new ones can arrive before the response
+                added = (one.topic_filter for one in valid if not one.topic_filter.startswith(SHARE_PREFIX))
+                attachment.topic_filters = tuple(dict.fromkeys((*attachment.topic_filters, *added)))
                 response = await attachment.call(wire.Subscribe(attachment.handle, attachment.next_number(), valid))
                 codes = iter(response.codes)
+                pairs = zip(valid, response.codes, strict=True)
+                self._forget({one.topic_filter for one, code in pairs if code == Reason.QUOTA_EXCEEDED} - known)
             else:
                 await self._requests.environment.clock.sleep_ms(0)
             for one in checked:
@@ -310,14 +335,21 @@ class MqttSession:
             access.check(self._caller, Operation.READ_GROUP, name.decode())
         return name is not None
 
-    def _check_membership(self, topic_filter: bytes) -> bool:
-        """Leave a shared subscription that the client may no longer read, so that the others get its messages."""
+    def _check_membership(self, topic_filter: bytes) -> None:
+        """Leave a shared subscription while the client may not read it, so that the others get its messages."""
         try:
             self._authorize_filter(topic_filter)
         except LogClusterError:
+            subscription = self._attachment.members[topic_filter].source.subscription
+            assert subscription is not None
+            self._denied().memberships[topic_filter] = subscription
             self._attachment.leave(topic_filter)
-            return False
-        return True
+
+    def _forget(self, topic_filters: Set[bytes]) -> None:
+        attachment = self._attachment
+        attachment.topic_filters = tuple(one for one in attachment.topic_filters if one not in topic_filters)
+        for topic_filter in topic_filters if self._denial is not None else ():
+            self._denied().memberships.pop(topic_filter, None)
 
     async def _finish(self, subscription: Subscription, code: int) -> int | MqttError:
         if code == Reason.QUOTA_EXCEEDED:
@@ -343,6 +375,8 @@ class MqttSession:
             codes += (await attachment.call(wire.Unsubscribe(attachment.handle, attachment.next_number(), some))).codes
             for topic_filter in some:
                 attachment.leave(topic_filter)
+            self._forget(set(some))
+        self._retry_denied()
         return codes
 
     # Receiving
@@ -361,12 +395,16 @@ class MqttSession:
         requests, attachment = self._requests, self._attachment
         if self._delivery_timer is not None or not attachment.window.has_outgoing or attachment.error is not None:
             return []
+        if self._denial is not None and self._denial.rules is not requests.access.rules:
+            self._retry_denied()
         is_checked = not requests.access.sees_all(self._caller)
         if is_checked:
             for topic_filter in list(attachment.members):
                 self._check_membership(topic_filter)
-        clock, may_read = requests.environment.clock, self._may_receive if is_checked else None
-        packets = attachment.window.take(size_bytes_max, clock.now_ms(), may_read, time_gap(clock))
+        clock = requests.environment.clock
+        packets = attachment.window.take(size_bytes_max, clock.now_ms(), self if is_checked else None, time_gap(clock))
+        if attachment.window.denied is not None:
+            self._report_denied()
         if requests.quotas.is_on and packets:
             self._delivered(sum(len(entry) for _, _, entry in packets if entry is not None))
         return packets
@@ -375,8 +413,55 @@ class MqttSession:
         if wait_ms := self._requests.quotas.fetched(self._caller, size_bytes):
             self._delivery_timer = asyncio.get_running_loop().call_later(wait_ms / 1000, self._end_throttle)
 
-    def _may_receive(self, entry: bytes) -> bool:
+    def may_receive(self, entry: bytes) -> bool:
         return self._requests.access.may(self._caller, Operation.RECEIVE_MQTT, entry_topic(entry).decode())
+
+    def is_suspended(self, entry: bytes) -> bool:
+        """An ACL that denies only a part of a permitted subscription is a filter, whose messages are not kept."""
+        topic = entry_topic(entry)
+        matching = [one for one in self._attachment.topic_filters if matches(one, topic)]
+        return bool(matching) and not any(map(self._may_subscribe, matching))
+
+    def _may_subscribe(self, topic_filter: bytes) -> bool:
+        return self._requests.access.may(self._caller, Operation.SUBSCRIBE_MQTT, topic_filter.decode())
+
+    def _denied(self) -> _Denial:
+        if self._denial is None:
+            timer = asyncio.get_running_loop().call_later(DENIAL_CHECK_MS / 1000, self._check_denial)
+            self._denial = _Denial(self._requests.access.rules, timer)
+        return self._denial
+
+    def _report_denied(self) -> None:
+        attachment, denial = self._attachment, self._denied()
+        if denial.has_permitted is None:
+            denial.has_permitted = any(map(self._may_subscribe, attachment.topic_filters))
+        if denial.has_permitted:
+            attachment.window.denied_count = len(attachment.window.denied or ())
+            attachment.link.want_report(attachment.handle)
+
+    def _check_denial(self) -> None:
+        denial = self._denied()
+        if denial.rules is not self._requests.access.rules:
+            self._retry_denied()
+            return
+        denial.timer = asyncio.get_running_loop().call_later(DENIAL_CHECK_MS / 1000, self._check_denial)
+        if self._attachment.window.denied is not None:
+            self._report_denied()
+
+    def _retry_denied(self) -> None:
+        """Judge again what waits for a permission, because the ACLs or the subscriptions have changed."""
+        denial, self._denial, attachment = self._denial, None, self._attachment
+        if denial is None:
+            return
+        denial.timer.cancel()
+        if attachment.has_ended:
+            return
+        attachment.window.retry_denied()
+        for topic_filter, subscription in denial.memberships.items():
+            if topic_filter not in attachment.members:
+                attachment.join(subscription)
+                self._check_membership(topic_filter)
+        attachment.notify()
 
     def _end_throttle(self) -> None:
         self._delivery_timer = None
@@ -405,6 +490,8 @@ class MqttSession:
         self.add_alias_bytes(-self._alias_bytes)
         if self._delivery_timer is not None:
             self._delivery_timer.cancel()
+        if self._denial is not None:
+            self._denial.timer.cancel()
         if expiry_s is not None:
             expiry_s = min(expiry_s, self._requests.environment.settings().session_expiry_s_max)
         self._attachment.close(publishes_will=publishes_will, expiry_s=expiry_s, is_outage=is_outage)

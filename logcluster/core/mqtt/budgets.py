@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from sys import maxsize
 from typing import Final, NamedTuple
 
 from logcluster.core.mqtt.reasons import mqtt_error
@@ -20,6 +21,22 @@ MEMBER_BYTES: Final = 1_500
 MESSAGE_BYTES: Final = 700
 HEADER_BYTES: Final = 150
 PACKET_ID_BYTES: Final = 200
+
+
+class Limits(NamedTuple):
+    """The settings of the same names, for one shard."""
+
+    sessions_max: int
+    subscriptions_max: int
+    queued_messages_max: int
+    queued_bytes_max: int
+
+    def fill(self, count: int, size_bytes: int) -> float:
+        """Return the fraction of an inbox that these messages take up."""
+        return max(count / self.queued_messages_max, size_bytes / self.queued_bytes_max)
+
+
+NO_LIMITS: Final = Limits(maxsize, maxsize, maxsize, maxsize)
 
 
 class Budgets(NamedTuple):

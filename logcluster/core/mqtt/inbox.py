@@ -17,7 +17,9 @@ from typing import Final, TypeAlias
 
 from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.mqtt import records
-from logcluster.core.mqtt.budgets import Budgets
+from logcluster.core.mqtt.budgets import NO_LIMITS, Budgets, Limits
+from logcluster.core.mqtt.codec.encoding import encode_entry
+from logcluster.core.mqtt.codec.packets import V5
 from logcluster.core.mqtt.filter_tree import shrink
 from logcluster.core.mqtt.journal import Journal
 from logcluster.core.mqtt.messages import NEVER_MS, PURGED_ENTRY, entry_expiry_ms, entry_qos, is_expired
@@ -46,6 +48,11 @@ CACHED_CHUNK_BYTES: Final = 250
 CACHED_ENTRY_BYTES: Final = 48
 RETURNED_BYTES: Final = 100
 EXPIRED_PER_CALL_MAX: Final = 2_000
+PACKET_EXCESS_BYTES: Final = 3
+"""A packet is at most this much larger than its entry."""
+TOO_LARGE_COUNT_MAX: Final = 1_000
+TOO_LARGE_FILL_MAX: Final = 1 / 4
+"""Bound the entries that a shared subscription keeps for a member that accepts larger packets."""
 HELD_BACK_MS: Final = 30_000
 """An inbox that a pool has slowed down counts as held back until it is empty, or has delivered nothing for so long."""
 
@@ -84,6 +91,7 @@ class InboxHost:
     queued_count: int = 0
     queued_bytes: int = 0
     gap: range = NO_GAP
+    limits: Limits = NO_LIMITS
 
     def tick(self, wall_ms: int) -> None:
         """Take back what stalled readers no longer use."""
@@ -136,10 +144,10 @@ class Inbox:
     """
 
     __slots__ = (
-        "_added", "_cached_bytes", "_chunks", "_committed", "_emptied", "_host", "_is_loading", "_is_shared", "_purge",
-        "_queued_bytes", "_releasing", "_returned", "_returned_bytes", "_stored_floor", "_wanted_bytes",
-        "dropped_count", "next", "purged_count", "readers", "released", "repeat_end", "sent_end", "session_id",
-        "size_bytes", "tail", "unfinished", "user",
+        "_added", "_cached_bytes", "_chunks", "_committed", "_denied_since", "_emptied", "_host", "_is_loading",
+        "_is_shared", "_purge", "_queued_bytes", "_releasing", "_returned", "_returned_bytes", "_stored_floor",
+        "_too_large", "_wanted_bytes", "dropped_count", "next", "purged_count", "readers", "released", "repeat_end",
+        "sent_end", "session_id", "size_bytes", "tail", "unfinished", "user",
     )  # fmt: skip
 
     def __init__(self, host: InboxHost, session_id: int, record: InboxRecord, user: str, *, is_shared: bool) -> None:
@@ -159,6 +167,10 @@ class Inbox:
         self._stored_floor = next(iter(self.unfinished), self.next)
         self._returned = list(reversed(record.unfinished))
         """The unfinished entries without a reader, oldest last."""
+        self._too_large: dict[int, int] | None = None
+        """The unfinished entries that no reader with room has accepted, with the sizes of their packets."""
+        self._denied_since = -1, 0
+        """The oldest unfinished entry while some were denied, and since when it is that."""
         self._chunks: list[_Chunk] = []
         self._added: list[bytes] = []
         self._emptied: list[int] = []
@@ -332,11 +344,13 @@ class Inbox:
     def attach(self, reader: Reader) -> None:
         """Start delivering. Everything that an earlier reader has released must be committed."""
         self.readers.append(reader)
+        self._recall(None)
         if self.has_waiting:
             self._host.on_due(self)
 
     def set_paused(self, reader: Reader, is_paused: bool) -> None:
         reader.is_paused = is_paused
+        self._recall(reader)
         if self.has_waiting:
             self._host.on_due(self)
 
@@ -357,6 +371,7 @@ class Inbox:
             self._returned.sort(reverse=True)
             self._charge(self.size_bytes, len(self._returned))
         if not self.readers:
+            self._recall(None)
             self.evict()
             shrink(self.unfinished)
             shrink(self.released)
@@ -395,6 +410,14 @@ class Inbox:
                 self._load(sequence)
                 break
             self._wanted_bytes = 0
+            if reader.packet_bytes_max and (packet_bytes := self._excess(sequence, chunk, reader, wall_ms)):
+                if any(other.accepts(packet_bytes) for other, _, _ in ready):
+                    index += 1
+                    continue
+                if self._set_aside(sequence, packet_bytes):
+                    continue
+                if any(other.accepts(packet_bytes) for other in self.readers):
+                    break
             delivery = self._take(sequence, chunk, reader, wall_ms)
             if delivery is not None:
                 deliveries.append(delivery)
@@ -405,6 +428,50 @@ class Inbox:
         if len(ready) > 1:  # the next call continues the turn
             first = self.readers.index(ready[index % len(ready)][0])
             self.readers = self.readers[first:] + self.readers[:first]
+
+    def _excess(self, sequence: int, chunk: _Chunk, reader: Reader, wall_ms: int) -> int:
+        """Return the size of an entry's packet if it must not be lost and is too large for a reader, or else 0."""
+        entry = chunk.entries[sequence - chunk.first]
+        if len(entry) + PACKET_EXCESS_BYTES <= reader.packet_bytes_max or not entry_qos(entry):
+            return 0
+        packet_bytes = len(encode_entry(entry, 1, False, V5, wall_ms))
+        return 0 if reader.accepts(packet_bytes) or is_expired(entry, wall_ms, self._host.gap) else packet_bytes
+
+    def _set_aside(self, sequence: int, packet_bytes: int) -> bool:
+        """Let the next entries pass this one, and return False if too many are waiting like that."""
+        waiting = self._too_large = self._too_large or {}
+        if len(waiting) >= TOO_LARGE_COUNT_MAX:
+            return False
+        if self._host.limits.fill(len(waiting), sum(waiting.values())) >= TOO_LARGE_FILL_MAX:
+            return False
+        if sequence == self.next:
+            self.next += 1
+        else:
+            self._returned.pop()
+        self.unfinished[sequence], waiting[sequence] = None, packet_bytes
+        return True
+
+    def _recall(self, reader: Reader | None) -> None:
+        """Make the entries due again that were too large, or only those that a reader accepts."""
+        if waiting := self._too_large:
+            due = [sequence for sequence, size in waiting.items() if reader is None or reader.accepts(size)]
+            for sequence in due:
+                del waiting[sequence]
+            self._returned = sorted((*self._returned, *due), reverse=True)
+
+    def note_denied(self, reader: Reader, count: int, now_ms: int) -> int:
+        """Note a reader's denied entries. Return the age of the denial if they block all others, or else 0."""
+        if reader not in self.readers:
+            return 0
+        if count != reader.denied_count:
+            reader.set_denied(count)
+            self._host.on_due(self)
+        if not count or (oldest := next(iter(self.unfinished), None)) is None:
+            return 0
+        if oldest != self._denied_since[0]:
+            self._denied_since = oldest, now_ms
+        is_full = reader.count >= reader.window or reader.size_bytes >= WINDOW_BYTES or self.next - oldest >= PACKET_IDS
+        return now_ms - self._denied_since[1] if is_full and reader.count <= count and self.has_waiting else 0
 
     def _is_allowed(self, sequence: int, reader: Reader, allowed: Allowance, wall_ms: int) -> bool:
         host = self._host
@@ -510,6 +577,8 @@ class Inbox:
                     assert chunk is not None, "a chunk stays in memory while a reader holds one of its entries"
                 self._finish(sequence, chunk, reader)
         reader.has_finished |= chunk is not None
+        if self._too_large and chunk is not None:
+            self._recall(reader)
         reader.charge(self._host.budgets)
         if self._releasing:
             self.save()
@@ -582,6 +651,8 @@ class Inbox:
         if self.size_bytes != size_bytes:
             self._wanted_bytes = 0
             self._returned = [sequence for sequence in self._returned if sequence in self.unfinished]
+            if self._too_large:
+                self._too_large = {one: size for one, size in self._too_large.items() if one in self.unfinished}
             self._host.queued_count -= count - self.count
             self._host.queued_bytes -= size_bytes - self.size_bytes
             self.save()

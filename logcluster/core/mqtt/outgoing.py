@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from enum import IntEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from logcluster.core.cluster_time import NO_GAP
 from logcluster.core.mqtt.inbox import DIRECT, PACKET_IDS
@@ -29,6 +29,15 @@ class _Stage(IntEnum):
     PUBCOMP = 4
 
 
+class ReadRights(Protocol):
+    """What a client may read."""
+
+    def may_receive(self, entry: bytes) -> bool: ...
+
+    def is_suspended(self, entry: bytes) -> bool:
+        """Whether a denied entry must be kept, because its subscription is denied as a whole."""
+
+
 class Report(NamedTuple):
     """For a shard: the PUBRECs, the finished entries, and the sizes of the direct messages and entries sent."""
 
@@ -37,6 +46,8 @@ class Report(NamedTuple):
     direct_bytes: int
     sent_bytes: int
     is_paused: bool
+    denied_count: int
+    """See `Window.denied_count`."""
 
 
 class Source:
@@ -89,17 +100,21 @@ class Window:
         received_end: this connection has received the session's entries below this number.
         is_paused: the client does not read, so the shards should keep its messages.
         wanted_file: `take` waits for this file to be passed to `restore`.
+        denied: the entries that wait for the client's permission. They stay unfinished, and others pass them.
+        denied_count: their number if the client may read other subscriptions, which they must not block, or else 0.
     """
 
     __slots__ = (
         "_flights", "_last_shared_id", "_queue", "_receive_max", "_releasing", "_unfinished", "_unreported",
-        "is_paused", "received_end", "source", "wanted_file",
+        "denied", "denied_count", "is_paused", "received_end", "source", "wanted_file",
     )  # fmt: skip
 
     def __init__(self, source: Source, receive_max: int) -> None:
         self.source = source
         self.received_end = 0
         self.wanted_file = ""
+        self.denied: list[Queued] | None = None
+        self.denied_count = 0
         self.is_paused = False
         self._receive_max = min(receive_max, PACKET_ID_MAX - PACKET_IDS)
         self._queue: deque[Queued] | None = None
@@ -203,9 +218,7 @@ class Window:
         elif is_released and sequence in self._releasing:
             self._releasing[sequence] = True
 
-    def take(
-        self, size_bytes_max: int, wall_ms: int, may_read: Callable[[bytes], bool] | None, gap: range = NO_GAP
-    ) -> list[Delivery]:
+    def take(self, size_bytes_max: int, wall_ms: int, rights: ReadRights | None, gap: range = NO_GAP) -> list[Delivery]:
         """Return the next packets, with packet IDs in place of sequence numbers."""
         packets = self._take_releases() if self._releasing else []
         queue, flights = self._queue, self._flights
@@ -225,9 +238,14 @@ class Window:
                 flights[packet_id] = _Flight(shared, sequence, _Stage(qos), is_repeat=is_repeat)
             queue.popleft()
             is_wanted = bool(qos) if is_repeat else not is_expired(entry, wall_ms, gap)
-            if is_wanted and (may_read is None or may_read(entry)):
+            if is_wanted and (rights is None or rights.may_receive(entry)):
                 packets.append((packet_id, is_repeat, entry))
                 size_bytes_max -= len(entry)
+            elif is_wanted and qos and shared is None and rights is not None and rights.is_suspended(entry):
+                del flights[packet_id]
+                self.denied = self.denied or []
+                self.denied.append((source, sequence, is_repeat, entry))
+                continue
             elif qos:
                 self.discard(packet_id)
             if sequence == DIRECT:
@@ -240,6 +258,12 @@ class Window:
                 source.on_report()
         self._queue = queue or None
         return packets
+
+    def retry_denied(self) -> None:
+        """Put the denied entries back in front. Call this before `take` whenever the permissions have changed."""
+        if self.denied is not None:
+            self._queue = deque((*self.denied, *(self._queue or ())))
+            self.denied, self.denied_count = None, 0
 
     def _take_releases(self) -> list[Delivery]:
         packets: list[Delivery] = []
@@ -307,7 +331,8 @@ class Window:
             late = (index for index, sequence in enumerate(self._unreported) if sequence >= source.delivered_end)
             count = next(late, len(self._unreported))
             received, self._unreported = self._unreported[:count], self._unreported[count:]
-        report = Report(received, source.finished, source.direct_bytes, source.sent_bytes, self.is_paused)
+        denied_count = self.denied_count if source is self.source else 0
+        report = Report(received, source.finished, source.direct_bytes, source.sent_bytes, self.is_paused, denied_count)
         source.finished, source.direct_bytes, source.sent_bytes, source.is_paused = [], 0, 0, self.is_paused
         return report
 

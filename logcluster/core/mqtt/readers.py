@@ -60,23 +60,34 @@ class Reader:
         count, size_bytes: of its unfinished entries.
         unsent_bytes: of those that its listener has not reported as written.
         is_paused: its socket is full.
+        denied_count: see `Window.denied_count`.
+        packet_bytes_max: for a member of a shared subscription, the largest packet that it accepts, or 0 for any.
     """
 
     __slots__ = (
-        "_contents_bytes", "_is_released", "_state_bytes", "channel", "count", "direct_bytes", "direct_count", "handle",
-        "has_finished", "is_paused", "size_bytes", "unsent_bytes", "user", "window",
+        "_contents_bytes", "_is_released", "_receive_max", "_state_bytes", "channel", "count", "denied_count",
+        "direct_bytes", "direct_count", "handle", "has_finished", "is_paused", "packet_bytes_max", "size_bytes",
+        "unsent_bytes", "user", "window",
     )  # fmt: skip
 
-    def __init__(self, channel: Channel, handle: int, window: int, user: str) -> None:
+    def __init__(self, channel: Channel, handle: int, window: int, user: str, packet_bytes_max: int = 0) -> None:
         self.channel = channel
         self.handle = handle
-        self.window = min(window, WINDOW_MAX)
+        self.window = self._receive_max = min(window, WINDOW_MAX)
+        self.packet_bytes_max, self.denied_count = packet_bytes_max, 0
         self.user = user
         self.has_finished = False
         """Whether it has finished an entry since its reduced window was last full."""
         self.count = self.size_bytes = self.direct_bytes = self.direct_count = self.unsent_bytes = 0
         self._contents_bytes = self._state_bytes = 0
         self.is_paused = self._is_released = False
+
+    def set_denied(self, count: int) -> None:
+        """The client does not see denied entries, so they do not count against its receive maximum."""
+        self.denied_count, self.window = count, min(self._receive_max + count, WINDOW_MAX)
+
+    def accepts(self, packet_bytes: int) -> bool:
+        return not 0 < self.packet_bytes_max < packet_bytes
 
     def note_sent(self, direct_bytes: int) -> None:
         """The listener reports only the size of direct messages, so their number is an estimate."""

@@ -38,6 +38,7 @@ class SessionRequest(NamedTuple):
     Attributes:
         expiry_s: for MQTT 3.1.1, 0 with a clean session and `NEVER_EXPIRES` without.
         receive_max: the unacknowledged messages that the client accepts; 65,535 for MQTT 3.1.1.
+        packet_bytes_max: the largest packet that the client accepts, or 0 for any.
     """
 
     clean_start: bool
@@ -45,6 +46,7 @@ class SessionRequest(NamedTuple):
     receive_max: int = 65_535
     will: Will | None = None
     is_bridge: bool = False
+    packet_bytes_max: int = 0
 
 
 class Subscription(NamedTuple):

@@ -11,12 +11,19 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from heapq import heapify, heappop, heappush
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from zlib import crc32
 
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.backlog import Backlogs
-from logcluster.core.mqtt.budgets import PACKET_ID_BYTES, check_room, message_bytes, session_bytes, subscription_bytes
+from logcluster.core.mqtt.budgets import (
+    PACKET_ID_BYTES,
+    Limits,
+    check_room,
+    message_bytes,
+    session_bytes,
+    subscription_bytes,
+)
 from logcluster.core.mqtt.cursors import PartitionKey
 from logcluster.core.mqtt.filter_tree import shrink
 from logcluster.core.mqtt.forwarding import Forwarding, Line, Staged, Waiter
@@ -42,19 +49,6 @@ from logcluster.model.probes import probe
 
 SMALL_WILL_BYTES: Final = 2 * KIB
 """Without a delay, such a will never keeps a client from resuming its session."""
-
-
-class Limits(NamedTuple):
-    """The settings of the same names, for one shard."""
-
-    sessions_max: int
-    subscriptions_max: int
-    queued_messages_max: int
-    queued_bytes_max: int
-
-    def fill(self, count: int, size_bytes: int) -> float:
-        """Return the fraction of an inbox that these messages take up."""
-        return max(count / self.queued_messages_max, size_bytes / self.queued_bytes_max)
 
 
 class Sessions:
@@ -84,7 +78,7 @@ class Sessions:
         self.backlogs = Backlogs(host.journal, may_store_backlogs)
         self.host = host
         self.forwarding = forwarding
-        self.limits = limits
+        self.limits = host.limits = limits
         self.by_client_id: dict[str, Session] = {}
         self.shared: dict[str, Session] = {}
         self.index = SubscriptionIndex()

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import asyncio
 
+from logcluster.client.client import Client
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import Publication, open_entry
 from logcluster.core.mqtt.requests import NEVER_EXPIRES, SessionRequest, Subscription
 from logcluster.model.caller import Caller
 from logcluster.model.hashing import partition_of
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
+from logcluster.model.rights import Acl, AclOperation, ResourceType
 from logcluster.node.mqtt_sessions import MqttSessions
+from logcluster.rpc.channels import ChannelPool
+from logcluster.rpc.cluster_secret import make_secret_file
+from logcluster.rpc.credentials import PasswordCredentials
 from support.sim.relays import Relays
+
+PASSWORD = "a long enough password"
 
 
 class Device:
@@ -156,6 +163,63 @@ def scenario(**settings):
             cluster = MqttCluster(**settings)
             cluster.monkeypatch = monkeypatch
             cluster.run(function)
+
+        return test
+
+    return decorate
+
+
+class Users(MqttCluster):
+    """One broker. The users `alice` and `bob` may use all MQTT topics, and `root` is a super user's client."""
+
+    async def play(self, script):
+        async with self.world.connect(process := self.world.driver) as client:
+            await client.admin.create_user("root", PASSWORD)
+        await self.world.sleep_ms(100)
+        pool = ChannelPool(clock=process.clock, network=process.network, identity=PasswordCredentials("root", PASSWORD))
+        options = {"sources": {"lane": pool}, "clock": process.clock, "generator": process.entropy.stream("root")}
+        async with Client([self.nodes[0].client_endpoint], **options) as self.root:
+            for name in ("alice", "bob"):
+                await self.root.admin.create_user(name, PASSWORD)
+                kinds = ResourceType.MQTT_TOPIC, ResourceType.GROUP
+                await self.add_acls(*(Acl.allow(f"User:{name}", AclOperation.ALL, kind, "*") for kind in kinds))
+            await script(self)
+
+    async def add_acls(self, *acls):
+        await self.root.admin.create_acls(acls)
+        await self.world.sleep_ms(100)
+
+    @property
+    def pools(self):
+        return self.nodes[0].node.context.pools
+
+    @property
+    def keeper(self):
+        return self.component(0).host.keeper
+
+    async def restart(self):
+        await self.nodes[0].stop()
+        self.nodes[0].start()
+        await self.wait(lambda: self.nodes[0].is_active and self.shards() and self.keeper)
+
+    async def sleeper(self, client_id, topic_filter, qos=1, **options):
+        device = await self.connect(client_id, **options)
+        assert await device.subscribe(topic_filter, qos) == qos
+        await device.close()
+
+    async def stored_retained(self):
+        return [key[1:] for key, _ in await self.on(0, self.keeper.writer.page(records.RETAINED, b"\xff"))]
+
+
+def with_users(pools=(), **settings):
+    def decorate(script):
+        def test(tmp_path, monkeypatch):
+            make_secret_file(tmp_path / "secret")
+            others = {f"pools.mqtt_{name}_bytes_max": size for name, size in dict(pools).items()}
+            others["security.secret_file"] = str(tmp_path / "secret")
+            cluster = Users(brokers=1, partitions=1, **others, **settings)
+            cluster.monkeypatch = monkeypatch
+            cluster.run(lambda cluster: cluster.play(script))
 
         return test
 

@@ -6,12 +6,12 @@ from unittest.mock import Mock
 import pytest
 
 from logcluster.core.mqtt import records, session
-from logcluster.core.mqtt.budgets import Budgets
+from logcluster.core.mqtt.budgets import Budgets, Limits
 from logcluster.core.mqtt.forwarding import Forwarding
 from logcluster.core.mqtt.inbox import InboxHost
 from logcluster.core.mqtt.journal import Journal
 from logcluster.core.mqtt.requests import Subscription
-from logcluster.core.mqtt.sessions import Limits, Sessions
+from logcluster.core.mqtt.sessions import Sessions
 from logcluster.core.rights.pools import Pool
 from logcluster.wire.mqtt_records import decode_record, encode_record
 

@@ -1,5 +1,7 @@
 """The listener's window over a session's messages, across a change of the link to its shard."""
 
+from unittest.mock import Mock
+
 from logcluster.core.mqtt.inbox import PACKET_IDS
 from logcluster.core.mqtt.messages import EXPIRY_HEADER, make_entry, read_record
 from logcluster.core.mqtt.outgoing import Source, Window
@@ -15,9 +17,9 @@ def new_window(deliveries, receive_max=10):
     return window
 
 
-def take(window, wall_ms=0, may_read=None):
+def take(window, wall_ms=0, rights=None):
     """Return the packet IDs, those of PUBREL negated."""
-    return [number if data else -number for number, _, data in window.take(1 << 20, wall_ms, may_read)]
+    return [number if data else -number for number, _, data in window.take(1 << 20, wall_ms, rights)]
 
 
 def reattach(window):
@@ -62,7 +64,7 @@ def test_a_packet_id_that_the_client_still_holds_is_not_used_again():
 
 def test_a_withheld_qos_2_message_is_released_if_the_client_may_know_its_packet_id():
     window = new_window([(0, True, entry(2)), (1, False, entry(2))])
-    assert take(window, may_read=lambda _: False) == []
+    assert take(window, rights=Mock(may_receive=lambda _: False, is_suspended=lambda _: False)) == []
     assert window.report(window.source)[:2] == ([0], [1])
 
 
