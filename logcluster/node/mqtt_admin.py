@@ -24,13 +24,15 @@ class MqttOperations(Component):
         self._requests = MqttAdminRequests(MqttAdministration(self._host), sessions.requests, access=context.access)
         schedules = context.components.require(Schedules)
         remapping = RemappingCheck(
-            self._host.access.environment,
+            self._host.access,
+            sessions.handover,
             context.settings.static.mqtt,
             schedules.host,
             schedules.recurring,
             context.disk,
         )
         context.admin.settings_checks.append(remapping.check)
+        context.admin.partition_checks.append(remapping.check_partitions)
 
     def add_services(self, server: RpcServer) -> None:
         server.add_public(mqtt_pb2_grpc.add_MqttServiceServicer_to_server, MqttServicer(self._requests))

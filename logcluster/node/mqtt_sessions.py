@@ -11,6 +11,7 @@ from logcluster.broker.mqtt.bridges import Reconciliation
 from logcluster.broker.mqtt.environment import MqttEnvironment
 from logcluster.broker.mqtt.feed import Feed
 from logcluster.broker.mqtt.following import LogAccess
+from logcluster.broker.mqtt.handover import Handover
 from logcluster.broker.mqtt.host import MqttHost
 from logcluster.broker.mqtt.links import Links
 from logcluster.broker.mqtt.log_reads import LogReads
@@ -82,6 +83,7 @@ class MqttSessions(Component):
             runtime.listen(self.host)
         carrier = LaneCarrier(context.channels, context.produce, broker_id=context.node_id)
         publisher = FencedPublisher(environment, carrier, context.pools["unconfirmed_messages"], self._scope)
+        self.handover = Handover(access, publisher.flush, self._scope)
         relay = context.components.require(RelayComponent)
         relay.pending_sizes.append(lambda: publisher.pending_bytes)
         self.requests = MqttRequests(

@@ -10,12 +10,13 @@ from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.broker.mqtt import log_topics, remapping
 from logcluster.broker.mqtt.feed import Follower
 from logcluster.broker.mqtt.forwarder import LineForwarder
+from logcluster.broker.mqtt.handover import Handover
 from logcluster.core.controller.requests import AlterSettings
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import Publication
 from logcluster.core.mqtt.requests import Will
 from logcluster.model.caller import THIS_NODE
-from logcluster.model.errors import InvalidConfig
+from logcluster.model.errors import InvalidConfig, InvalidPartitions
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
 
@@ -38,8 +39,9 @@ async def subscribe_and_leave(cluster):
 
 
 async def leave_waiting(cluster, patch):
-    """Confirm a retained message that no shard reads until the patch ends."""
+    """Confirm a retained message that no shard reads until the patch ends, as if just after the check of a change."""
     await subscribe_and_leave(cluster)
+    patch.setattr(Handover, "prepare", lambda *_: asyncio.sleep(0))
     patch.setattr(Follower, "offer", lambda *_: None)
     patch.setattr("logcluster.broker.mqtt.feed.QUEUED_BYTES_MAX", 0)
     publisher = await cluster.connect("publisher")
@@ -126,23 +128,111 @@ def depose(cluster, topic=MQTT_SESSIONS_TOPIC):
     return lambda: cluster.call(leader_id, on_state, shard, "active")
 
 
-@pytest.mark.parametrize(("rules", "former"), [("", "mqtt"), ("t=old", "old")])
-def test_an_mqtt_shard_that_had_no_leader_at_a_change_reads_both_topics(rules, former):
+def depose_after_check(cluster, topic=MQTT_SESSIONS_TOPIC):
+    """Like `depose`, but between the check of the next change and the change itself."""
+    prepare, elections = Handover.prepare, []
+
+    async def prepare_and_depose(*arguments):
+        obstacle = await prepare(*arguments)
+        elections.append(depose(cluster, topic))
+        return obstacle
+
+    cluster.monkeypatch.setattr(Handover, "prepare", prepare_and_depose)
+    return lambda: elections.pop()()
+
+
+@pytest.mark.parametrize("exists", [False, True])
+@pytest.mark.parametrize("rules", ["", "t=old"])
+def test_a_shard_that_loses_its_leader_at_a_change_misses_nothing_of_the_new_topic(monkeypatch, rules, exists):
     async def script(cluster):
         await subscribe_and_leave(cluster)
-        elect = depose(cluster)
         async with cluster.world.connect(cluster.world.driver) as client, client.producer() as producer:
-            await client.admin.create_topic("new", partitions=1)
-            await producer.send("new", b"history", key=b"t")
-            await cluster.world.sleep_ms(2_500)
-            await producer.send(former, b"before", key=b"t")
+            if exists:
+                await client.admin.create_topic("new", partitions=1)
+                await producer.send("new", b"history", key=b"t")
+                await cluster.world.sleep_ms(2_500)
+            elect = depose_after_check(cluster)
             await remap(cluster, "t=new")
+            await producer.send("new", b"old timestamp", key=b"t", timestamp_ms=1_000)
             await producer.send("new", b"after", key=b"t")
-        await cluster.world.sleep_ms(2_500)
+        await cluster.world.sleep_ms(15_000)
         elect()
-        assert sorted(await received(cluster)) == [b"after", b"before"]
+        assert await received(cluster) == [b"old timestamp", b"after"]
 
-    MqttCluster(partitions=1, topics=rules).run(script)
+    cluster = MqttCluster(partitions=1, topics=rules)
+    cluster.monkeypatch = monkeypatch
+    cluster.run(script)
+
+
+async def add_partitions(cluster, count=5):
+    async with cluster.world.connect(cluster.world.driver) as client:
+        await client.admin.create_partitions("mqtt", count)
+
+
+CHANGES = [(add_partitions, InvalidPartitions), (lambda cluster: remap(cluster, "t=new"), InvalidConfig)]
+
+
+@pytest.mark.parametrize(("change", "error"), CHANGES)
+@pytest.mark.parametrize("obstacle", ["transaction is open", "'sleeper' is full", "does not respond"])
+def test_a_topic_does_not_move_while_earlier_messages_wait(change, error, obstacle):
+    async def script(cluster):
+        await subscribe_and_leave(cluster)
+        device, values = await cluster.connect("device"), [b"1", b"2", b"3"][: 3 if "full" in obstacle else 1]
+        async with (
+            cluster.world.connect(cluster.world.driver) as client,
+            client.producer(transactional_id="p") as producer,
+            producer.transaction() as transaction,
+        ):
+            if "transaction" in obstacle:
+                await transaction.send("mqtt", b"", key=b"other")
+                await producer.flush()
+            await device.publish("t", *values, retain=True)
+            elect = depose(cluster, MQTT_RETAINED_TOPIC) if "respond" in obstacle else bool
+            with pytest.raises(error, match=obstacle):
+                await change(cluster)
+            elect()
+        sleeper = await cluster.connect("sleeper")
+        await sleeper.wait_for(len(values))
+        await change(cluster)
+        await device.publish("t", b"new", retain=True)
+        assert await sleeper.wait_for(len(values) + 1) == [*values, b"new"]
+        await device.subscribe("t")
+        assert await device.wait_for(1) == [b"new"]
+
+    MqttCluster(partitions=1, queued_messages_max=2).run(script)
+
+
+@pytest.mark.parametrize("change", [change for change, _ in CHANGES])
+def test_publishing_pauses_after_a_move_until_the_last_earlier_messages_are_read(monkeypatch, change):
+    async def script(cluster):
+        with monkeypatch.context() as patch:
+            await leave_waiting(cluster, patch)
+            device = await cluster.connect("device", 1)
+            await change(cluster)
+            await cluster.world.sleep_ms(2_000)
+            assert device.call(device.session.publish_delay_ms)
+        for broker_id in cluster.nodes:
+            cluster.call(broker_id, cluster.component(broker_id).host.access.feed._plan)
+        await cluster.wait(lambda: not device.call(device.session.publish_delay_ms), timeout_ms=6_000)
+        await device.publish("t", b"new")
+        assert await received(cluster) == [b"waiting", b"new"]
+
+    MqttCluster(partitions=1).run(script)
+
+
+@scenario(partitions=1)
+async def test_added_partitions_are_read_from_their_start_and_get_the_wills_of_their_topics(cluster):
+    await subscribe_and_leave(cluster)
+    device = await cluster.connect("device", will=Will(Publication(b"t", b"offline", 1)))
+    elect = depose_after_check(cluster)
+    await add_partitions(cluster)
+    async with cluster.world.connect(cluster.world.driver) as client, client.producer() as producer:
+        await producer.send("mqtt", b"online", key=b"t")
+    await cluster.world.sleep_ms(3_000)
+    elect()
+    await device.close(publishes_will=True)
+    assert await received(cluster) == [b"online", b"offline"]
+    assert all(record.partition for record in await cluster.logged())
 
 
 def test_a_backup_keeps_the_former_mqtt_mapping_of_waiting_messages(monkeypatch, tmp_path):
@@ -184,9 +274,9 @@ async def test_a_shard_that_moves_to_a_broker_with_a_former_mapping_gets_no_hist
 async def test_a_message_is_retained_if_its_shard_had_no_leader_at_a_change(cluster):
     device = await cluster.connect("device")
     await cluster.world.sleep_ms(500)
-    elect = depose(cluster, MQTT_RETAINED_TOPIC)
-    assert not await device.publish("t", b"waiting", retain=True)
+    elect = depose_after_check(cluster, MQTT_RETAINED_TOPIC)
     await remap(cluster, "t=new")
+    assert not await device.publish("t", b"waiting", retain=True)
     elect()
     await cluster.world.sleep_ms(500)
     await device.subscribe("t")

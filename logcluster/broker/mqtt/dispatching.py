@@ -36,7 +36,7 @@ from logcluster.model.errors import LogClusterError, RequestTimedOut
 from logcluster.model.limits import MIB
 
 HISTORY_MS: Final = 2_000
-"""Covers the time between a listener and a shard learning of a new rule in `mqtt.topics`."""
+"""Matters only for a mapping that `Handover` has not announced, such as one in the brokers' own configuration."""
 CATCH_UP_EXTENSIONS: Final = 9
 FILTERS_PER_ROUND: Final = 1_000
 REQUESTS_PER_TURN: Final = 100
@@ -57,6 +57,7 @@ class Dispatching:
         self, access: LogAccess, retained: RetainedClient, writer: ShardWriter, sessions: Sessions, payloads: Payloads
     ) -> None:
         self.following = Following(access, writer, history_ms=HISTORY_MS)
+        self.following.follower.backlogs = lambda: [one.offsets for one in sessions.backlogs.sessions.values()]
         self._access, self._retained, self._writer, self._sessions = access, retained, writer, sessions
         self._clock = access.environment.clock
         self._dispatcher = Dispatcher(sessions, self.following.cursors, payloads)

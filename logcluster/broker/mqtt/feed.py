@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -47,11 +47,13 @@ class Follower:
 
     Attributes:
         offsets: where the last block of each partition ends.
+        backlogs: the offsets of the shard's full sessions, which read by themselves.
     """
 
     def __init__(self, feed: Feed, on_block: Callable[[], None]) -> None:
         self.blocks: deque[Block] = deque()
         self.offsets: dict[PartitionKey, int] = {}
+        self.backlogs: Callable[[], Iterable[Mapping[PartitionKey, int]]] = tuple
         self.size_bytes = 0
         self._feed, self._on_block = feed, on_block
 
@@ -74,7 +76,8 @@ class Follower:
 
     def has_reached(self, ends: Mapping[PartitionKey, int]) -> bool:
         """Whether everything before these offsets has been processed."""
-        is_read = all(self.offsets.get(key, end) >= end for key, end in ends.items())
+        positions = (self.offsets, *self.backlogs())
+        is_read = all(offset >= ends.get(key, offset) for offsets in positions for key, offset in offsets.items())
         return is_read and all(block.start >= ends.get(block.key, 0) for block in self.blocks)
 
     def finish(self, block: Block) -> None:

@@ -98,7 +98,7 @@ class LineForwarder:
         now_ms = stamp_ms(self._environment.clock)
         for record, user in ((staged.record, staged.user) for staged in line.sealed):
             is_late = now_ms - record.timestamp_ms >= log_topics.FORMER_RULES_MS // 2
-            if is_late and (message := self._topics.reroute(record.message)) is not record.message:
+            if is_late and (message := self._topics.reroute(record.message)).topic != record.message.topic:
                 self._sessions.forwarding.stage(
                     record._replace(message=message, timestamp_ms=now_ms, packet_id=0), user
                 )

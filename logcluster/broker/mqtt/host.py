@@ -20,6 +20,7 @@ from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.mqtt.journal import Effect
 from logcluster.core.mqtt.records import RestoreMark
+from logcluster.core.mqtt.topics import TopicMap
 from logcluster.model.errors import Disconnected, InvalidRequest
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
@@ -128,11 +129,17 @@ class MqttHost(JournaledHost):
             shard = await self._retained_shard()
         else:
             shard = (await self.shard(request.shard)).shard
+        if request.HasField("coming_mapping"):
+            rules = tuple((one.topic_filter, one.topic) for one in request.coming_mapping.rules)
+            self.access.topics.expect(TopicMap(request.coming_mapping.default_topic, rules))
         following = shard.following
+        behind = shard.sessions.backlogs.sessions if isinstance(shard, SessionShard) else {}
+        names = {key[0]: one.record.client_id for one, backlog in behind.items() for key in backlog.offsets}
+        backlogs = [pb.MqttBacklog(topic_id=topic_id, name=name) for topic_id, name in names.items()]
         cursors = positions_of(following.cursors.offsets) if following.is_on else []
         following.save()  # the next leader continues from the stored cursors, and a deposed one cannot commit
         await self.committed(shard.writer)
-        return pb.ReleaseMqttLogResponse(cursors=cursors)
+        return pb.ReleaseMqttLogResponse(cursors=cursors, backlogs=backlogs)
 
     async def committed(self, writer: ShardWriter, change: Callable[[Effect], None] | None = None) -> None:
         """Wait until a shard's changes so far are committed, or until `change` runs the effect that it is given.

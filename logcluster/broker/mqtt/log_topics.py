@@ -47,6 +47,7 @@ class LogTopics:
     Attributes:
         routes: the results of `route`, which callers may read first.
         is_creating: whether a missing topic is being created.
+        is_moving: whether new messages must wait, because the routes have just changed; see `Handover`.
         wait_for_readers: returns when this broker's shards have processed all that the topics hold now.
     """
 
@@ -56,7 +57,7 @@ class LogTopics:
         self.map = TopicMap.parse(environment.settings().default_topic, environment.settings().topics)
         self.topics: tuple[LogTopic, ...] = ()
         self.routes: dict[bytes, Route] = {}
-        self.is_creating = False
+        self.is_creating = self.is_moving = False
         self.wait_for_readers: Callable[[], Awaitable[None]] | None = None
         self._environment, self._admin, self._internal = environment, admin, internal
         self._cached_count = 0
@@ -65,7 +66,6 @@ class LogTopics:
         self._retry_at_ms = 0
         self._scope = scope
         self._retiring: asyncio.Task[None] | None = None
-        self._named_ms: dict[str, int] = {}
         self._update()
 
     def watch(self, on_change: Callable[[], None]) -> None:
@@ -83,10 +83,6 @@ class LogTopics:
         if parsed[:2] == self.map[:2]:
             return
         if self.is_in_use:
-            # A shard that lacks a former topic may have finished it elsewhere, and must not read it again.
-            self._named_ms = {name: at_ms for name, at_ms in self._named_ms.items() if name in parsed.topics}
-            added = (name for name in parsed.topics if name not in self.map.read_topics)
-            self._named_ms |= dict.fromkeys(added, self._environment.clock.now_ms())
             parsed = parsed.after(self.map.read_maps)
         self._change_map(parsed)
 
@@ -94,6 +90,10 @@ class LogTopics:
         """Also read by the maps of a shard's last leader, as if they had just been replaced."""
         if (merged := self.map.after(maps)) != self.map:
             self._change_map(merged)
+
+    def expect(self, coming: TopicMap) -> None:
+        """Also read by a map that is about to be set, for as long as by a former one."""
+        self._change_map(self.map.after([coming]))
 
     def _change_map(self, topic_map: TopicMap) -> None:
         if self._retiring is not None:
@@ -124,15 +124,12 @@ class LogTopics:
         image = self._environment.metadata.image
         found = ((name, image.topic_by_name(name)) for name in self.map.read_topics)
         topics = tuple(
-            LogTopic(name, b"", 0)
-            if topic is None
-            else LogTopic(name, topic.topic_id, len(topic.partitions), self._named_ms.get(name))
+            LogTopic(name, b"", 0) if topic is None else LogTopic(name, topic.topic_id, len(topic.partitions))
             for name, topic in found
             # A restored topic then counts as newly named, so its history is not delivered again.
             if topic is None or not is_being_restored(image, topic.topic_id)
         )
         if is_map_new or topics != self.topics:
-            self._named_ms = {one.name: self._named_ms[one.name] for one in topics if one.name in self._named_ms}
             self.topics = topics
             self._forget_routes()
             for on_change in self._watchers:
@@ -160,9 +157,8 @@ class LogTopics:
         return route
 
     def reroute(self, message: LogMessage) -> LogMessage:
-        """Address a message by the current map. The topic that it had before may no longer be read."""
-        if (topic := self.map.topic_for(message.key)) == message.topic:
-            return message
+        """Address a message by the current map and partitions. The topic that it had before may no longer be read."""
+        topic = self.map.topic_for(message.key)
         count = self._environment.shard_count(topic) or self._environment.settings().partitions
         return message._replace(topic=topic, partition=self._hash(topic, message.key) % count)
 

@@ -64,6 +64,11 @@ class FencedPublisher:
     def is_congested(self, sender: SessionAttachment, target: LogPartition) -> bool:
         return sender in self._backlogs or (self._publisher is not None and self._publisher.is_congested(target))
 
+    async def flush(self) -> None:
+        """Wait for the outcomes of the messages so far. Cancellation: atomic."""
+        if outcomes := [group.outcome for group in (*self._unconfirmed.values(), *self._backlogs.values())]:
+            await asyncio.wait(outcomes)
+
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         if self._publisher is not None:
             self._publisher.on_metadata(image, delta)

@@ -1,6 +1,7 @@
-"""Refuses a change of the mapping after which a confirmed record that is not yet in its topic would not be published.
+"""Refuses a change of the mapping or the partitions after which a confirmed record would be overtaken or not published.
 
-Such a record can wait for a year. Keeping the former rule for it would let the topic's writers use that rule too.
+A record that is not yet in its topic can wait for a year. Keeping the former rule for it would let the topic's writers
+use that rule too.
 """
 
 from __future__ import annotations
@@ -14,13 +15,22 @@ import grpc
 
 from logcluster.broker.coordinators.schedules.host import LocalScheduleHost, NamedPartition
 from logcluster.broker.coordinators.schedules.recurring_host import RecurringHost
-from logcluster.broker.mqtt.environment import RETRY_POLICY, MqttEnvironment
+from logcluster.broker.mqtt.environment import RETRY_POLICY
+from logcluster.broker.mqtt.following import LogAccess
+from logcluster.broker.mqtt.handover import Handover
 from logcluster.broker.mqtt.restoring import accepts_imports
 from logcluster.broker.peers import BrokerAddress
 from logcluster.config.sections import MqttSection
-from logcluster.core.controller.requests import AlterSettings
+from logcluster.core.controller.requests import AlterSettings, CreatePartitions
 from logcluster.core.mqtt.topics import TopicMap, name_problem
-from logcluster.model.errors import CoordinatorLoadInProgress, InvalidConfig, LogClusterError, ScheduleNotFound
+from logcluster.model.caller import Caller
+from logcluster.model.errors import (
+    CoordinatorLoadInProgress,
+    InvalidConfig,
+    InvalidPartitions,
+    LogClusterError,
+    ScheduleNotFound,
+)
 from logcluster.model.internal_topics import TRANSACTION_TOPIC
 from logcluster.model.limits import SCHEDULES_PER_REQUEST_MAX
 from logcluster.record.batch import decode_records
@@ -30,6 +40,7 @@ from logcluster.wire.gen.logcluster.v1.schedules_pb2_grpc import ScheduleService
 from logcluster.wire.gen.logcluster.v1.transactions_pb2_grpc import TransactionServiceStub
 
 TIMEOUT_MS: Final = 5_000
+_HINT: Final = "try again when they are delivered; `logcluster mqtt session delete NAME` gives up those of a session"
 
 _CheckKey: TypeAlias = Callable[[str, str, bytes], None]
 """Takes what holds a record, in words, and the record's topic and key."""
@@ -44,13 +55,15 @@ class RemappingCheck:
 
     def __init__(
         self,
-        environment: MqttEnvironment,
+        access: LogAccess,
+        handover: Handover,
         static: MqttSection,
         delayed: LocalScheduleHost,
         recurring: RecurringHost,
         disk: DiskExecutor,
     ) -> None:
-        self._environment, self._static, self._disk = environment, static, disk
+        self._environment, self._topics, self._handover = access.environment, access.topics, handover
+        self._static, self._disk = static, disk
         self._delayed, self._recurring = delayed, recurring
 
     async def check(self, request: AlterSettings) -> None:
@@ -89,6 +102,22 @@ class RemappingCheck:
                 with suppress(ScheduleNotFound):
                     await self._check_delayed(NamedPartition(one.name, index, one.topic_id), check_key)
         await self._check_prepared({one.name for one in topics}, check_key)
+        if obstacle := await self._handover.prepare(self._topics.topics, new):
+            raise InvalidConfig(f"the change could reorder MQTT messages: {obstacle}", hint=_HINT)
+
+    async def check_partitions(self, _caller: Caller, request: CreatePartitions) -> None:
+        """Raise `InvalidPartitions` if messages in the new partitions could overtake earlier ones."""
+        image = self._environment.metadata.image
+        topics = [
+            one
+            for one in self._topics.topics
+            if one.name == request.topic
+            and 0 < one.partition_count < request.partitions
+            and not accepts_imports(image, one.topic_id)
+        ]
+        if topics and (obstacle := await self._handover.prepare(topics)):
+            message = f"adding partitions to topic {request.topic!r} could reorder MQTT messages: {obstacle}"
+            raise InvalidPartitions(message, hint=_HINT, topic=request.topic)
 
     async def _check_delayed(self, named: NamedPartition, check_key: _CheckKey) -> None:
         async def locate() -> BrokerAddress:

@@ -6,11 +6,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, RETRY_POLICY
+from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, RETRY_POLICY, MqttEnvironment
 from logcluster.broker.mqtt.following import LogAccess
 from logcluster.broker.mqtt.log_reads import offsets_of
 from logcluster.core.metadata.standby_topics import is_read_only
-from logcluster.core.mqtt.cursors import PartitionKey
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
@@ -69,12 +68,7 @@ class LogRetention:
         self._is_asking = False
 
     async def _release(self, wanted: dict[TopicIdPartition, int]) -> None:
-        shards = [
-            TopicPartition(topic, index)
-            for topic in (MQTT_SESSIONS_TOPIC, MQTT_RETAINED_TOPIC)
-            for index in range(self._environment.shard_count(topic))
-        ]
-        answers = await fan_out(self._cursors_of, shards, limit=ASKED_AT_ONCE_MAX)
+        answers = [offsets_of(answer.cursors) for answer in await ask_shards(self._environment)]
         self._released = {key: offset for key, offset in self._released.items() if self._is_followed(key)}
         for key, offset in wanted.items():
             released = min([offset, *(cursors[key] for cursors in answers if key in cursors)])
@@ -82,14 +76,32 @@ class LogRetention:
                 self._released[key] = released
                 self._on_release(key)
 
-    async def _cursors_of(self, shard: TopicPartition) -> dict[PartitionKey, int]:
-        request = pb.ReleaseMqttLogRequest(topic=shard.topic, shard=shard.partition)
 
-        async def remote(channel: Any, timeout_ms: int) -> dict[PartitionKey, int]:
+async def ask_shards(
+    environment: MqttEnvironment, coming_mapping: pb.MqttMapping | None = None
+) -> list[pb.ReleaseMqttLogResponse]:
+    """Make all shards store their cursors, and return those.
+
+    Raises:
+        LogClusterError: a shard stayed unavailable.
+    """
+
+    async def ask(shard: TopicPartition) -> pb.ReleaseMqttLogResponse:
+        request = pb.ReleaseMqttLogRequest(topic=shard.topic, shard=shard.partition, coming_mapping=coming_mapping)
+
+        async def remote(channel: Any, timeout_ms: int) -> Any:
             stub: Any = mqtt_pb2_grpc.MqttShardServiceStub(channel)
-            return offsets_of((await stub.ReleaseMqttLog(request, timeout=timeout_ms / 1000)).cursors)
+            return await stub.ReleaseMqttLog(request, timeout=timeout_ms / 1000)
 
-        locate = partial(self._environment.locate, shard.topic, shard.partition)
-        return await self._environment.peers.call(
+        locate = partial(environment.locate, shard.topic, shard.partition)
+        response: pb.ReleaseMqttLogResponse = await environment.peers.call(
             locate, local=None, remote=remote, policy=RETRY_POLICY, timeout_ms=REQUEST_TIMEOUT_MS
         )
+        return response
+
+    shards = [
+        TopicPartition(topic, index)
+        for topic in (MQTT_SESSIONS_TOPIC, MQTT_RETAINED_TOPIC)
+        for index in range(environment.shard_count(topic))
+    ]
+    return await fan_out(ask, shards, limit=ASKED_AT_ONCE_MAX)

@@ -270,9 +270,10 @@ class MqttSession:
             if requests.publisher.is_congested(self._attachment, self._congested):
                 return BACKLOG_DELAY_MS
             self._congested = None
-        return (
-            BACKLOG_DELAY_MS if requests.topics.is_creating or self._attachment.staged_bytes >= STAGED_BYTES_MAX else 0
-        )
+        topics = requests.topics
+        if topics.is_creating or topics.is_moving or self._attachment.staged_bytes >= STAGED_BYTES_MAX:
+            return BACKLOG_DELAY_MS
+        return 0
 
     def _has_qos2_backlog(self) -> bool:
         """QoS 2 messages can wait, so they leave half of the user's share to its subscriptions."""

@@ -22,16 +22,11 @@ PartitionKey: TypeAlias = tuple[bytes, int]
 
 
 class LogTopic(NamedTuple):
-    """A topic that `mqtt.topics` or `mqtt.default_topic` names. It has no partitions if it does not exist.
-
-    Attributes:
-        named_ms: when this broker saw a change of the settings add the topic, if it did.
-    """
+    """A topic that `mqtt.topics` or `mqtt.default_topic` names. It has no partitions if it does not exist."""
 
     name: str
     topic_id: bytes
     partition_count: int
-    named_ms: int | None = None
 
 
 class Block:
@@ -135,16 +130,14 @@ class Cursors:
         """Have a cursor for exactly the partitions of these topics, and return whether anything changed.
 
         A topic that was already named is read from its start if it is created or gains partitions. The history of a
-        newly named topic is skipped up to `history_ms` before the change, and so is what was read when the topic was
+        newly named topic is skipped up to `history_ms` before now, and so is what was read when the topic was
         last named: it would replace the retained messages that other topics have received since.
         """
         history = -max(now_ms - history_ms, 1)
         offsets = {}
         for topic in topics:
-            # The shard may have had no leader at the change.
-            since = history if topic.named_ms is None else -max(topic.named_ms - history_ms, 1)
             for key in ((topic.topic_id, partition) for partition in range(topic.partition_count)):
-                start = 0 if topic.name in self.topics else min(since, self.retired.get(key, since))
+                start = 0 if topic.name in self.topics else min(history, self.retired.get(key, history))
                 offsets[key] = self.offsets.get(key, start)
         names = tuple(topic.name for topic in topics)
         if names == self.topics and offsets == self.offsets:

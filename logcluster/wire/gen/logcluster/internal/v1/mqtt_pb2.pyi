@@ -356,23 +356,97 @@ class FindShareMembersResponse(_message.Message):
 Global___FindShareMembersResponse: _TypeAlias = FindShareMembersResponse  # noqa: Y015
 
 @_typing.final
+class MqttRule(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FILTER_FIELD_NUMBER: _builtins.int
+    TOPIC_FIELD_NUMBER: _builtins.int
+    topic_filter: _builtins.bytes
+    topic: _builtins.str
+    def __init__(
+        self,
+        *,
+        topic_filter: _builtins.bytes = ...,
+        topic: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["topic", b"topic", "topic_filter", b"topic_filter"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MqttRule: _TypeAlias = MqttRule  # noqa: Y015
+
+@_typing.final
+class MqttMapping(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DEFAULT_TOPIC_FIELD_NUMBER: _builtins.int
+    RULES_FIELD_NUMBER: _builtins.int
+    default_topic: _builtins.str
+    @_builtins.property
+    def rules(self) -> _containers.RepeatedCompositeFieldContainer[Global___MqttRule]: ...
+    def __init__(
+        self,
+        *,
+        default_topic: _builtins.str = ...,
+        rules: _abc.Iterable[Global___MqttRule] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["default_topic", b"default_topic", "rules", b"rules"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MqttMapping: _TypeAlias = MqttMapping  # noqa: Y015
+
+@_typing.final
+class MqttBacklog(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    name: _builtins.str
+    """A session that has yet to read from the topic."""
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MqttBacklog: _TypeAlias = MqttBacklog  # noqa: Y015
+
+@_typing.final
 class ReleaseMqttLogRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     TOPIC_FIELD_NUMBER: _builtins.int
     SHARD_FIELD_NUMBER: _builtins.int
+    COMING_MAPPING_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """The internal topic of the shard."""
     shard: _builtins.int
+    @_builtins.property
+    def coming_mapping(self) -> Global___MqttMapping:
+        """A mapping that is about to be set. The shard begins to read by it too."""
+
     def __init__(
         self,
         *,
         topic: _builtins.str = ...,
         shard: _builtins.int = ...,
+        coming_mapping: Global___MqttMapping | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["coming_mapping", b"coming_mapping"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["shard", b"shard", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["coming_mapping", b"coming_mapping", "shard", b"shard", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -383,18 +457,24 @@ class ReleaseMqttLogResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     CURSORS_FIELD_NUMBER: _builtins.int
+    BACKLOGS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def cursors(self) -> _containers.RepeatedCompositeFieldContainer[Global___MqttLogPosition]:
         """The shard needs no record below these offsets, and none of other partitions. A negative offset releases nothing."""
+
+    @_builtins.property
+    def backlogs(self) -> _containers.RepeatedCompositeFieldContainer[Global___MqttBacklog]:
+        """One for each topic in which a full session is behind the cursors. They do not keep records."""
 
     def __init__(
         self,
         *,
         cursors: _abc.Iterable[Global___MqttLogPosition] | None = ...,
+        backlogs: _abc.Iterable[Global___MqttBacklog] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursors", b"cursors"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlogs", b"backlogs", "cursors", b"cursors"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
