@@ -3,6 +3,7 @@
 from support.sim.mqtt_sessions import scenario
 
 from logcluster.broker.mqtt import bridges
+from logcluster.core.mqtt.requests import SEND_NEVER
 
 
 async def connect(cluster, broker_id=0):
@@ -74,3 +75,22 @@ async def test_a_replay_does_not_end_while_the_cluster_holds_it_up(cluster):
     pool.add("alice", -pool.bytes_max)
     await bridge.publish("t", b"old", retain=True)
     assert (len(await cluster.logged()), bridge.packets) == (1, [])
+
+
+@scenario(brokers=1)
+async def test_a_value_that_loses_is_delivered_and_then_followed_by_the_one_that_wins(cluster):
+    bridge, device = await synchronized(cluster, "door", "deleted")
+    await bridge.close()
+    await device.publish("door", b"locked", retain=True)
+    await device.publish("deleted", b"", retain=True)
+    await device.subscribe("#", retain_handling=SEND_NEVER)
+    bridge = await connect(cluster)
+    for topic in ("door", "deleted"):
+        assert not await bridge.publish(topic, b"alarm", qos=2, retain=True)
+    await cluster.world.sleep_ms(5_000)
+    for topic, winner in ((b"door", b"locked"), (b"deleted", b"")):
+        assert [entry.payload for *_, entry in device.packets if entry.topic == topic] == [b"alarm", winner]
+    assert received(bridge) == [(b"deleted", b""), (b"door", b"locked")]
+    newcomer = await cluster.connect("newcomer")
+    await newcomer.subscribe("#")
+    assert await newcomer.wait_for(1) == [b"locked"]

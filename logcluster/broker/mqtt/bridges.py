@@ -15,8 +15,17 @@ from logcluster.broker.mqtt.ports import Outgoing
 from logcluster.broker.mqtt.retained import RetainedClient
 from logcluster.broker.mqtt.writer import ShardWriter
 from logcluster.core.mqtt import records
+from logcluster.core.mqtt.codec.properties import entry_properties
 from logcluster.core.mqtt.inbox import Inbox
-from logcluster.core.mqtt.messages import RETAIN_FLAG, entry_topic, is_expired, open_entry
+from logcluster.core.mqtt.messages import (
+    RETAIN_FLAG,
+    Properties,
+    Publication,
+    entry_topic,
+    is_expired,
+    open_entry,
+    remaining_s,
+)
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.replay import DIGEST_BYTES, TOPIC_BYTES, Replay, digest
 from logcluster.core.mqtt.requests import SEND_ONLY, Subscription
@@ -135,6 +144,22 @@ class Reconciliation:
             self.replay.is_active = False
             if quiet_count >= QUIET_TICKS or self._attachment.has_ended:
                 return
+
+    async def winning_value(self, topic: bytes) -> Publication:
+        """Return the cluster's value of a topic as a live message. It is empty if there is none."""
+        query, wall_ms = (topic, b""), self._clock.now_ms()
+        try:
+            ends = await self._access.reads.ends(self._access.topics.topics)
+            found = (await self._retained.find_some({query: self._attachment.principal}, ends))[query]
+        except LogClusterError as error:
+            raise MqttError(Reason.SERVER_UNAVAILABLE, f"cannot read the retained messages: {error.message}") from error
+        if (record := found.messages.get(topic)) is None or is_expired(b"\0" + record.body, wall_ms):
+            return Publication(topic, b"", 1)
+        entry = open_entry(b"\0" + record.body)
+        properties = entry_properties(entry) or Properties()
+        if entry.expires_at_ms:
+            properties = properties._replace(expiry_s=remaining_s(entry.expires_at_ms, wall_ms))
+        return Publication(topic, entry.payload, 1, properties=properties)
 
     async def send_missing(self) -> None:
         attachment = self._attachment

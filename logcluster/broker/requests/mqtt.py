@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -517,13 +517,22 @@ class BridgeSession(MqttSession):
     async def _reconcile(self, reconciliation: Reconciliation) -> None:
         try:
             await reconciliation.wait_for_end(self._is_held_up)
-            self._reconciliation, self._outcomes = None, []
+            outcomes, self._reconciliation, self._outcomes = self._outcomes, None, []
             self._resume_deliveries()
+            if outcomes:
+                await asyncio.wait(outcomes)
+            for topic in reconciliation.replay.overruled:  # subscribers must end up with the value that has won
+                await self._repeat(await reconciliation.winning_value(topic))
             await reconciliation.send_missing()
         except MqttError as error:
             self._attachment.on_end(error)
         finally:
             reconciliation.close()
+
+    async def _repeat(self, publication: Publication) -> None:
+        if not self._attachment.has_ended:
+            with suppress(MqttError):  # the bridge may have lost its permission
+                await asyncio.shield(super().publish(publication, 0))
 
     def _is_held_up(self) -> bool:
         """Whether the cluster may have kept the bridge from publishing since the last call."""

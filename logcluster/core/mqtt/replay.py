@@ -3,6 +3,8 @@
 mosquitto sends its state, its SUBSCRIBE and UNSUBSCRIBE packets, and then what it has queued and all its retained
 messages, in any order and without a mark. Some builds have also queued a copy of them at every attempt to connect.
 Packet IDs are consecutive, so those before the state's belong to queued messages.
+
+A payload that differs from the cluster's may be new, so with QoS 1 or 2 it is always published.
 """
 
 from __future__ import annotations
@@ -45,10 +47,12 @@ class Replay:
 
     Attributes:
         is_active: set by each message that may belong to the replay or precede it.
+        overruled: the topics for which subscribers have last got a payload that is not the retained one.
     """
 
     def __init__(self, reserve: Callable[[int], bool]) -> None:
         self.is_active = False
+        self.overruled: dict[bytes, None] = {}
         self._reserve = reserve
         self._topics: dict[bytes, _Topic] = {}
         self._changed: set[int] = set()
@@ -92,7 +96,7 @@ class Replay:
         if (topic := self._topic(name)) is None:
             return unretained if is_changed else publication
         value = digest(publication.payload)
-        is_first, is_repeated, topic.sent = topic.sent is None, value == topic.sent, value
+        is_repeated, topic.sent = value == topic.sent, value
         if not is_queued and (topic.is_replayed or not publication.payload):
             topic.is_replayed = True
             if is_changed and is_repeated and value != topic.value:  # overlapping filters have a replay each
@@ -102,14 +106,18 @@ class Replay:
             topic.is_replayed |= not is_queued
             if publication.payload and (is_repeated or value == topic.value):
                 # Only one attempt to connect is certain. Further copies may come from a device that repeats itself.
-                is_in_doubt = is_queued and topic.had_queued_copy and not (is_changed or topic.is_superseded)
+                is_in_doubt = is_queued and topic.had_queued_copy
                 topic.had_queued_copy |= is_queued
+                if is_in_doubt and (value != topic.value or topic.is_superseded):
+                    self.overruled[name] = None
                 return unretained if is_in_doubt else None
+            if (is_changed or is_overtaken) and not publication.qos:  # QoS 0 is never queued
+                return None
             if is_changed or is_overtaken:
-                # Subscribers must not get the value that the cluster has replaced. QoS 0 is never queued.
-                is_replaced = not publication.qos or (is_first and publication.payload)
-                return None if is_replaced else unretained
+                self.overruled[name] = None
+                return unretained
         topic.value = value
+        self.overruled.pop(name, None)
         return publication
 
     def _is_queued(self, packet_id: int) -> bool:

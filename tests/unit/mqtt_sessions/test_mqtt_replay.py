@@ -17,10 +17,10 @@ from logcluster.core.mqtt.replay import Replay, digest
         (False, "b:0 a:99", "retain deliver"),
         (True, "a:0 b:0", "drop retain"),
         (True, ":0 a:0", "retain retain"),
-        (True, "a:97 :98 b:99 b:102 b:103 d:104", "drop deliver deliver drop drop retain"),
-        (True, "a:-40000 b:-39999", "drop deliver"),
-        (True, "a:97 a:98 a:99 a:102", "drop drop drop drop"),
-        (True, "a:102 a:-40000 z:103", "drop drop retain"),
+        (True, "a:97 :98 b:99 b:102 b:103 d:104", "deliver deliver deliver drop drop retain"),
+        (True, "a:-40000 b:-39999", "deliver deliver"),
+        (True, "a:97 a:98 a:99 a:102", "deliver drop deliver drop"),
+        (True, "a:102 a:-40000 z:103", "deliver drop retain"),
     ],
 )
 def test_what_becomes_of_each_payload_and_packet_id(is_changed, sent, expected, shift):
@@ -37,9 +37,10 @@ def test_what_becomes_of_each_payload_and_packet_id(is_changed, sent, expected, 
     assert results == expected.split()
 
 
-def test_no_copy_follows_a_value_that_changes_during_the_replay():
+def test_a_copy_that_follows_a_change_during_the_replay_is_overruled():
     replay = Replay(lambda _: True)
     replay.judge(Publication(b"$SYS/broker/connection/a/state", b"1", 1, True), 100)
     replay.add_value(b"t", b"c")
     replay.supersede(b"t")
-    assert not any(replay.judge(Publication(b"t", b"c", 1, True), packet_id) for packet_id in (98, 99))
+    first, second = (replay.judge(Publication(b"t", b"c", 1, True), packet_id) for packet_id in (98, 99))
+    assert (first, second.retain, list(replay.overruled)) == (None, False, [b"t"])
