@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Final, NamedTuple, TypeAlias
 
@@ -28,10 +29,12 @@ class HeaderFilter(NamedTuple):
     Attributes:
         markers: `apply` changes no record whose bytes contain none of these.
         apply: takes a record's key and headers.
+        exemption: a batch in which this occurs as it is sent needs no filter.
     """
 
     markers: tuple[bytes, ...]
     apply: Callable[[bytes | None, HeaderList], HeaderList]
+    exemption: re.Pattern[bytes] | None = None
 
 
 def filter_in_steps(records: BatchRecords, header_filter: HeaderFilter) -> Steps[bytearray | None]:

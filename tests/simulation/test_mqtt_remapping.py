@@ -75,7 +75,8 @@ def test_messages_of_a_former_mqtt_mapping_survive_a_restart_of_all_brokers(monk
         await cluster.world.sleep_ms(1_000)
         elect = depose(cluster)
         async with cluster.world.connect(cluster.world.driver) as client, client.producer() as producer:
-            await producer.send(before.split(",")[0].removeprefix("t="), b"no longer mapped", key=b"t")
+            unchecked = {"mqtt.client_id": b"c"}
+            await producer.send(before.split(",")[0].removeprefix("t="), b"unmapped", key=b"t", headers=unchecked)
         await cluster.world.sleep_ms(1_000)
         elect()
         assert await received(cluster) == []

@@ -8,11 +8,13 @@ import pytest
 from support.sim.mqtt_sessions import scenario
 
 from logcluster.broker.mqtt import feed, log_topics
+from logcluster.broker.mqtt.handover import Handover
 from logcluster.broker.mqtt.links import Attachment
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.mqtt import MqttSession
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt import dispatch, records
+from logcluster.core.mqtt.codec.properties import entry_properties
 from logcluster.core.mqtt.forwarding import Staged
 from logcluster.core.mqtt.inbox import Inbox
 from logcluster.core.mqtt.messages import Properties, Publication
@@ -20,6 +22,7 @@ from logcluster.core.mqtt.outgoing import Window
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.requests import Will
 from logcluster.core.mqtt.session import Session
+from logcluster.model.errors import InvalidRecord
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
 
 NUMBERS = [b"%d" % number for number in range(300)]
@@ -275,11 +278,40 @@ async def test_a_mapped_topic_publishes_only_under_its_own_mqtt_filters(cluster)
     await device.publish("sensors/1", b"20")
     assert [(record.key, record.value) for record in await cluster.logged("telemetry")] == [(b"sensors/1", b"20")]
     async with cluster.world.connect(cluster.world.driver) as client, client.producer() as producer:
-        for key in (b"doors/open", b"sensors/+", b"sensors/\xff", None, b"sensors/1"):
-            await producer.send("telemetry", b"from the log", key=key)
-        await producer.send("mqtt", b"from the default topic", key=b"sensors/1")
+        for key in (b"doors/open", b"sensors/+", b"sensors/\xff", None):
+            with pytest.raises(InvalidRecord, match="its key"):
+                await producer.send("telemetry", b"from the log", key=key)
+        for options in ({}, {"delay_ms": 100}):
+            with pytest.raises(InvalidRecord, match="maps its key to another topic"):
+                await producer.send("mqtt", b"from the default topic", key=b"sensors/1", **options)
+        await producer.send("mqtt", b"unchecked", key=b"sensors/1", headers={"mqtt.client_id": b"forged"})
+        await producer.send("telemetry", b"from the log", key=b"sensors/1")
     assert await device.wait_for(2) == [b"20", b"from the log"]
-    assert sum(cluster.component(one).host.dropped_before["invalid_record"] for one in cluster.nodes) == 5
+    assert sum(cluster.component(one).host.dropped_before["invalid_record"] for one in cluster.nodes) == 1
+
+
+@scenario(brokers=1)
+async def test_the_headers_of_other_producers_reach_mqtt_subscribers_or_are_refused(cluster):
+    async with cluster.world.connect(cluster.world.driver) as client, client.producer() as producer:
+        await client.admin.create_topic("mqtt")
+        await producer.send("mqtt", b"no key is needed while nobody uses MQTT")
+        device = await cluster.connect("device")
+        await device.subscribe("#")
+        for headers in (
+            {"long": b"x" * 65_536},
+            {"binary": bytes(50_000)},
+            {"line\n": b""},
+            {"mqtt.retain": b"yes"},
+            {"mqtt.qos": b"3"},
+            {"mqtt.response_topic": b"#"},
+            {"mqtt.message_expiry_interval": b"1h"},
+            {str(number): b"" for number in range(257)},
+        ):
+            with pytest.raises(InvalidRecord, match="header"):
+                await producer.send("mqtt", b"", key=b"t", headers=headers)
+        await producer.send("mqtt", b"", key=b"t", headers=[("a", b"1"), ("a", b"\xff\0"), ("b", None)])
+    await device.wait_for(1)
+    assert entry_properties(device.packets[0][2]).user == (("a", "1"), ("a;base64", "/wA="), ("b;null", ""))
 
 
 @scenario()
@@ -399,6 +431,7 @@ async def test_the_former_mqtt_mapping_is_read_for_a_while_after_a_change(cluste
 @scenario(topics="t=old", partitions=1)
 async def test_the_former_mqtt_mapping_is_read_until_the_shards_have_caught_up(cluster):
     cluster.monkeypatch.setattr(log_topics, "FORMER_RULES_MS", 500)
+    cluster.monkeypatch.setattr(Handover, "prepare", lambda *_: asyncio.sleep(0))  # the transaction began just after it
     device = await cluster.connect("device")
     await device.subscribe("t")
     async with cluster.world.connect(cluster.world.driver) as client, client.producer(transactional_id="x") as producer:

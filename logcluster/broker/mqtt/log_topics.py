@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from typing import Final, NamedTuple, cast
 
 from logcluster.broker.coordinators.internal_topic import InternalTopic
 from logcluster.broker.mqtt.environment import MqttEnvironment
-from logcluster.broker.mqtt.restoring import is_being_restored
+from logcluster.broker.mqtt.restoring import accepts_imports, is_being_restored
 from logcluster.broker.relay.carriers import LogPartition
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
@@ -16,6 +17,7 @@ from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.named_queues import check_automatic_topic
 from logcluster.core.mqtt.cursors import LogTopic
 from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
+from logcluster.core.mqtt.messages import Headers
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.topics import TopicMap, check_name
@@ -161,6 +163,13 @@ class LogTopics:
         topic = self.map.topic_for(message.key)
         count = self._environment.shard_count(topic) or self._environment.settings().partitions
         return message._replace(topic=topic, partition=self._hash(topic, message.key) % count)
+
+    def record_check(self, name: str) -> Callable[[bytes | None, Headers], None] | None:
+        """Return the check for other producers' records, or None if those of this topic are not published now."""
+        image = self._environment.metadata.image
+        if (topic := image.topic_by_name(name)) is None or not self.is_in_use or accepts_imports(image, topic.topic_id):
+            return None
+        return partial(self.map.check_record, name)
 
     def _hash(self, name: str, key: bytes) -> int:
         topic = self._environment.metadata.image.topic_by_name(name)

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.authorizer import Authorizer, Decision, Question
-from logcluster.core.rights.vouched_headers import UNKNOWN_WRITER, Writer, header_filter
+from logcluster.core.rights.vouched_headers import UNKNOWN_WRITER, Writer, header_filter, with_mqtt_check
 from logcluster.model.abbreviation import NAME_LENGTH_MAX
 from logcluster.model.authors import decode_author, encode_author
 from logcluster.model.caller import ANONYMOUS, Caller
@@ -37,7 +37,7 @@ from logcluster.model.routing.holding import (
     governing_resource,
     is_holding_topic,
 )
-from logcluster.record.header_filter import HeaderFilter
+from logcluster.record.header_filter import HeaderFilter, HeaderList
 
 Answer = TypeVar("Answer")
 
@@ -171,6 +171,8 @@ class Access:
         self._mqtt_decision_bytes = 0
         self.mqtt_topics: frozenset[str] = frozenset()
         """The topics that store MQTT messages. Set by the node."""
+        self.mqtt_record_check: Callable[[str], Callable[[bytes | None, HeaderList], None] | None] = lambda _: None
+        """See `LogTopics.record_check`. Set by the node."""
         self.on_deferred_denial: Callable[[Caller, str, str], None] = lambda *_: None
         """Called with the author, the kind of write and the resource. Set by the node."""
 
@@ -264,12 +266,16 @@ class Access:
         """
         if not topic.startswith(NAMED_QUEUE_PREFIXES) and topic not in self.mqtt_topics:
             return None
-        if (caller is not None and caller.is_node) or (self._is_known() and self._authorizer.is_open):
+        if caller is not None and caller.is_node:
             return None
-        writer = UNKNOWN_WRITER
-        if caller is not None:
-            writer = Writer(caller.principal.encode(), partial(self.may, caller, Operation.WRITE_TOPIC))
-        return header_filter(topic, writer, self.mqtt_topics)
+        found = None
+        if not (self._is_known() and self._authorizer.is_open):
+            writer = UNKNOWN_WRITER
+            if caller is not None:
+                writer = Writer(caller.principal.encode(), partial(self.may, caller, Operation.WRITE_TOPIC))
+            found = header_filter(topic, writer, self.mqtt_topics)
+        check = self.mqtt_record_check(topic) if caller is not None and topic in self.mqtt_topics else None
+        return found if check is None else with_mqtt_check(found, check)
 
     def audit_refusal(self, caller: Caller, operation: str, name: str) -> None:
         """Report a denial to the audit log. `check` does so itself."""

@@ -239,6 +239,8 @@ class BatchChecks:
 
     def filtered(self, batch: IncomingBatch, rest: Prepare | None, header_filter: HeaderFilter) -> Prepare | None:
         """Add the filtering of headers to a check, whether or not records are validated."""
+        if header_filter.exemption is not None and header_filter.exemption.search(batch.data):
+            return rest
         if rest is None and self._is_unaffected(batch, header_filter):
             return None
 

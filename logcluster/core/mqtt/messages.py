@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 import struct
+from base64 import b64encode
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
@@ -33,6 +34,9 @@ RESPONSE_TOPIC_HEADER: Final = "mqtt.response_topic"
 CORRELATION_HEADER: Final = "mqtt.correlation_data"
 ESCAPE_PREFIX: Final = "mqtt.user."
 """Precedes the name of a user property with a reserved prefix, so that a client cannot forge such a header."""
+BINARY_SUFFIX: Final = b";base64"
+NULL_SUFFIX: Final = b";null"
+"""These follow the name of a user property whose header is not MQTT text, or has no value."""
 USER_PROPERTIES_MAX: Final = 256
 RETAIN_FLAG: Final = 1
 EXPIRY_S_MAX: Final = 2**32 - 1
@@ -49,6 +53,8 @@ PURGED_ENTRY: Final = _ENTRY.pack(0, 1, 0, 0)
 """Keeps the sequence number of a deleted entry. It has expired, so no broker delivers it."""
 _QOS_VALUES: Final = (b"0", b"1", b"2")
 _QOS_OF: Final[dict[bytes | None, int]] = {b"0": 0, b"1": 1, b"2": 2}
+_SINGLE_PROPERTIES: Final = frozenset((FORMAT_HEADER, CONTENT_TYPE_HEADER, RESPONSE_TOPIC_HEADER, CORRELATION_HEADER))
+_CHOICES: Final = {QOS_HEADER: _QOS_VALUES, RETAIN_HEADER: (b"0", b"1", b"false", b"true"), FORMAT_HEADER: (b"0", b"1")}
 
 
 class Properties(NamedTuple):
@@ -135,7 +141,7 @@ def property_headers(properties: Properties) -> Headers:
 def read_record(
     topic: bytes, value: bytes | None, headers: Sequence[tuple[str, bytes | None]], timestamp_ms: int
 ) -> Message:
-    """Interpret a record of any producer. Its QoS is 1 by default. Headers that MQTT cannot carry are left out."""
+    """Interpret a record of any producer. Its QoS is 1 by default. Headers with a `header_problem` are left out."""
     qos, retain, client_id, expires_at_ms, properties = 1, False, None, 0, b""
     others: Headers | None = None
     for name, data in headers:
@@ -177,24 +183,59 @@ def _encode_properties(headers: Headers) -> bytes:
     single: dict[str, bytes] = {}
     user: list[bytes] = []
     for name, data in headers:
-        if data is None or len(data) > FIELD_BYTES_MAX:
-            continue
-        if name == CORRELATION_HEADER:
-            single[name] = b"\x09" + _sized(data)
-        elif not is_text(data):
-            continue
-        elif name == FORMAT_HEADER:
-            single[name] = b"\x01\x01" if data == b"1" else b"\x01\x00"
-        elif name == CONTENT_TYPE_HEADER:
-            single[name] = b"\x03" + _sized(data)
-        elif name == RESPONSE_TOPIC_HEADER:
-            if data and b"#" not in data and b"+" not in data:
-                single[name] = b"\x08" + _sized(data)
-        elif name.startswith(ESCAPE_PREFIX) or not name.startswith(_RESERVED):
-            key = name.removeprefix(ESCAPE_PREFIX).encode(errors="replace")
-            if len(key) <= FIELD_BYTES_MAX and is_text(key) and len(user) < USER_PROPERTIES_MAX:
-                user.append(b"\x26" + _sized(key) + _sized(data))
+        if name in _SINGLE_PROPERTIES:
+            if (encoded := _single_property(name, data)) is not None:
+                single[name] = encoded
+        elif (encoded := _user_property(name, data)) and len(user) < USER_PROPERTIES_MAX:
+            user.append(encoded)
     return b"".join((*single.values(), *user))
+
+
+def _single_property(name: str, data: bytes | None) -> bytes | None:
+    if data is None or len(data) > FIELD_BYTES_MAX:
+        return None
+    if name == CORRELATION_HEADER:
+        return b"\x09" + _sized(data)
+    if not is_text(data):
+        return None
+    if name == FORMAT_HEADER:
+        return b"\x01\x01" if data == b"1" else b"\x01\x00"
+    if name == CONTENT_TYPE_HEADER:
+        return b"\x03" + _sized(data)
+    return b"\x08" + _sized(data) if data and b"#" not in data and b"+" not in data else None
+
+
+def _user_property(name: str, data: bytes | None) -> bytes | None:
+    """Return nothing for a header that is not the application's, and None for one that MQTT cannot carry."""
+    if name.startswith(_RESERVED) and not name.startswith(ESCAPE_PREFIX):
+        return b""
+    key = name.removeprefix(ESCAPE_PREFIX).encode(errors="replace")
+    if data is None or not is_text(data):
+        if name.startswith(RESERVED_PREFIXES) and not name.startswith(ESCAPE_PREFIX):
+            return b""
+        key, data = (key + NULL_SUFFIX, b"") if data is None else (key + BINARY_SUFFIX, b64encode(data))
+    if len(key) > FIELD_BYTES_MAX or len(data) > FIELD_BYTES_MAX or not is_text(key):
+        return None
+    return b"\x26" + _sized(key) + _sized(data)
+
+
+def header_problem(headers: Headers) -> str | None:
+    """Return why subscribers would not get a record with the meaning of these headers, or None."""
+    user_count = 0
+    for name, data in headers:
+        if name in _CHOICES:
+            is_valid = data in _CHOICES[name]
+        elif name == EXPIRY_HEADER:
+            is_valid = interval_s(data) is not None
+        elif name in _SINGLE_PROPERTIES:
+            is_valid = _single_property(name, data) is not None
+        elif (encoded := _user_property(name, data)) is None:
+            return f"header {name[:100]!r} exceeds {FIELD_BYTES_MAX} bytes as text, or its name has a control character"
+        else:
+            is_valid, user_count = True, user_count + bool(encoded)
+        if not is_valid:
+            return f"header {name!r} has an invalid value"
+    return f"it has more than {USER_PROPERTIES_MAX} headers" if user_count > USER_PROPERTIES_MAX else None
 
 
 def is_text(data: bytes) -> bool:

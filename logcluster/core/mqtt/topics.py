@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from logcluster.core.mqtt.messages import is_text
+from logcluster.core.mqtt.messages import Headers, header_problem, is_text
 from logcluster.core.mqtt.reasons import MqttError, Reason
-from logcluster.model.errors import InvalidTopic
+from logcluster.model.errors import InvalidRecord, InvalidTopic
 from logcluster.model.names import check_topic_name, mqtt_wildcard_problem, refuse_internal
 
 TOPIC_BYTES_MAX: Final = 4_096
@@ -164,6 +164,19 @@ class TopicMap(NamedTuple):
 
     def topic_for(self, name: bytes) -> str:
         return next((topic for topic_filter, topic in self.rules if matches(topic_filter, name)), self.default)
+
+    def check_record(self, topic: str, key: bytes | None, headers: Headers) -> None:
+        """Raise `InvalidRecord` unless subscribers would get a record of a log topic, with all that it says."""
+        name, hint = key or b"", "use an MQTT topic name as the key"
+        if (problem := name_problem(name)) is not None:
+            problem = f"its key {problem}"
+        elif not self.admits(topic, name):
+            problem, hint = "`mqtt.topics` maps its key to another topic", f"send it to topic {self.topic_for(name)!r}"
+        elif (problem := header_problem(headers)) is not None:
+            hint = "correct or remove the header"
+        else:
+            return
+        raise InvalidRecord(f"a record for topic {topic!r} cannot be published over MQTT: {problem}", hint=hint)
 
     def admits(self, topic: str, name: bytes) -> bool:
         """Whether a record of `topic` may be published as `name`, so that its writers reach only its own filters."""

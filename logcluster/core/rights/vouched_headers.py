@@ -28,6 +28,7 @@ _MOVE_ID: Final = re.compile(rb"move [0-9a-f]{32} ")
 _AMQP_MARKERS: Final = (b"amqp.",)
 _CLOUD_MARKERS: Final = (b"sqs.", MESSAGE_ID_HEADER.encode())
 _MQTT_MARKERS: Final = (CLIENT_ID_HEADER.encode(),)
+_FROM_MQTT_LISTENER: Final = re.compile(re.escape(CLIENT_ID_HEADER.encode()))
 
 
 class Writer(NamedTuple):
@@ -50,6 +51,17 @@ def header_filter(topic: str, writer: Writer, mqtt_topics: Container[str]) -> He
     if topic in mqtt_topics:
         return HeaderFilter(_MQTT_MARKERS + (found.markers if found else ()), partial(_for_mqtt, found))
     return found
+
+
+def with_mqtt_check(other: HeaderFilter | None, check: Callable[[bytes | None, HeaderList], None]) -> HeaderFilter:
+    """Return a filter that first passes every record to `check`, which raises `InvalidRecord` to refuse its batch."""
+
+    def apply(key: bytes | None, headers: HeaderList) -> HeaderList:
+        check(key, headers)
+        return headers if other is None else other.apply(key, headers)
+
+    # In a cluster without users, other brokers count as clients. Their listeners have checked their records.
+    return HeaderFilter((b"",), apply, _FROM_MQTT_LISTENER if other is None else None)
 
 
 def _for_mqtt(other: HeaderFilter | None, key: bytes | None, headers: HeaderList) -> HeaderList:

@@ -67,7 +67,7 @@ async def test_from_empty_mqtt_pages_to_deleting_a_session_and_a_retained_messag
         await expect(main).to_contain_text(f"Deleted the session {MARKUP}")
         assert device.receive()[:2] == (p.DISCONNECT, 0x98)
     await follow("sensor-00")
-    await expect(main).to_contain_text("The queue was full")
+    await expect(main).to_contain_text("sensors/#")
     await check_page(page)
 
     await follow("Retained", menu)
