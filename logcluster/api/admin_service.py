@@ -14,10 +14,12 @@ import grpc
 from logcluster.api.admin_changes import change_servicer
 from logcluster.broker.requests.admin import AdminRequests, ConfigValue
 from logcluster.broker.requests.admin.operation import ADMIN_SERVICE
+from logcluster.broker.requests.admin.requests import DELETIONS_MAX
 from logcluster.broker.requests.metadata import ReplicaRequests
 from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import caller_of
+from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import admin_pb2 as pb
 from logcluster.wire.status import error_detail
 
@@ -78,8 +80,8 @@ class AdminServicer(change_servicer(ADMIN_SERVICE)):  # type: ignore[misc]
         self, request: pb.DeleteRecordsRequest, context: Context
     ) -> pb.DeleteRecordsResponse:
         caller = caller_of(context)
-        results: list[pb.DeleteRecordsResult] = []
-        for item in request.partitions:
+
+        async def delete(item: pb.DeleteRecordsPartition) -> pb.DeleteRecordsResult:
             result = pb.DeleteRecordsResult(topic=item.topic, partition=item.partition)
             before_offset = None if item.before_offset < 0 else item.before_offset
             try:
@@ -88,8 +90,9 @@ class AdminServicer(change_servicer(ADMIN_SERVICE)):  # type: ignore[misc]
                 )
             except LogClusterError as error:
                 result.error.CopyFrom(error_detail(error))
-            results.append(result)
-        return pb.DeleteRecordsResponse(partitions=results)
+            return result
+
+        return pb.DeleteRecordsResponse(partitions=await fan_out(delete, request.partitions, limit=DELETIONS_MAX))
 
 
 def _entries(values: Iterable[ConfigValue]) -> list[pb.ConfigEntry]:

@@ -70,10 +70,10 @@ class HostedReplicas:
 
         Raises:
             NotLeaderOrFollower, OffsetOutOfRange: it is not led here; the offset is beyond the high watermark.
-            Disconnected, RequestTimedOut: the partition is tiered, and the controller has not confirmed the new start.
+            Disconnected, RequestTimedOut: the new start is not known to be replicated.
         """
         start_offset = self._manager.delete_records(topic, partition, before_offset)
-        await self._manager.hosted.partition(topic, partition).require_leader().when_start_committed()
+        await self._manager.commit_deletions(topic, partition)
         return start_offset
 
     def _status(self, partition: Partition) -> pb.ReplicaStatus:

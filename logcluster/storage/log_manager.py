@@ -589,6 +589,10 @@ class LogManager:
         """The recovery point of a log that a restart would find."""
         return self._stored.get(log.directory_name, PartitionCheckpoint()).recovery_point
 
+    def stored_log_start(self, log: PartitionLog) -> int:
+        """The lowest start offset of a log that a restart could find."""
+        return self._stored.get(log.directory_name, PartitionCheckpoint()).log_start_offset
+
     def is_checkpointed(self, topic: str, key: TopicIdPartition) -> bool:
         """Whether the stored checkpoint describes a log of the partition. A new log must not inherit that entry."""
         return PartitionMetadata(TopicPartition(topic, key.partition), key.topic_id).directory_name in self._stored

@@ -167,6 +167,11 @@ class FeedSubscription:
         if self.is_copying:
             self.feed.copier.update(self)
 
+    def on_deletion(self) -> None:
+        """The follower must confirm the latest deletion, if there was one."""
+        if deleted_offset := self.leadership.state.deleted_offset:
+            self.feed.send_deletion(self, deleted_offset)
+
     def end(self, error: LogClusterError) -> None:
         """The subscription is over; the follower is told why."""
         self.feed.end(self, error)
@@ -221,7 +226,7 @@ class ReplicaFeed:
         self._control: pb.ReplicateResponse | None = pb.ReplicateResponse(
             broker_epoch=broker_epoch, reads_fixed_fields=True
         )
-        """A message that precedes any further data: the greeting, or the ends of subscriptions."""
+        """A message that precedes any further data: the greeting, deletions, or the ends of subscriptions."""
         self._is_taking = False
         """A message of the follower is dealt with in several turns."""
         stream.run_directly(self._take_directly, self._fill)
@@ -280,6 +285,10 @@ class ReplicaFeed:
             subscription = subscriptions.get(handle)
             if subscription is not None:
                 self._forget(subscription)
+        async for deletions in in_turns(request.deletions, self._clock):
+            for deletion in deletions:
+                if (subscription := subscriptions.get(deletion.handle)) is not None:
+                    subscription.leadership.on_replica_deleted(self.follower_id, deletion.deleted_offset)
         async for subscribes in in_turns(request.subscribe, self._clock, size=PARTITIONS_PER_MESSAGE_MAX):
             for subscribe in subscribes:
                 self._subscribe(subscribe)
@@ -389,10 +398,24 @@ class ReplicaFeed:
             log_end_offset=fetch_offset,
             log_start_offset=request.log_start_offset,
         )
+        subscription.on_deletion()
         self.ready[subscription] = None
         self.stream.write_soon()
 
     # -- from the partitions -------------------------------------------------------------------------------------
+
+    def send_deletion(self, subscription: FeedSubscription, deleted_offset: int) -> None:
+        """Ask the follower to confirm that it has deleted the records below an offset."""
+        replica = subscription.replica
+        self._respond(
+            pb.PartitionData(
+                handle=subscription.handle,
+                deleted_offset=deleted_offset,
+                high_watermark=replica.high_watermark,
+                log_start_offset=replica.log.log_start_offset,
+                log_end_offset=replica.log.log_end_offset,
+            )
+        )
 
     def send_high_watermarks_later(self) -> None:
         """Send those of `unsent_high_watermarks` that no data has carried by then."""

@@ -12,6 +12,7 @@ contains the leader epoch before any request is served in it.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final, NoReturn
 
 from logcluster.broker.cluster_clock import stamp_ms
@@ -60,6 +61,8 @@ _new_tuple: Final = tuple.__new__
 _FULL: Final = DiskSpaceLevel.FULL
 """A member of an enum takes long to look up."""
 START_COMMIT_TIMEOUT_MS: Final = 10_000
+DELETION_TIMEOUT_MS: Final = 8_000
+"""Less than a client waits, so that it learns which replicas are missing."""
 
 
 class Leadership(Role[int]):
@@ -133,6 +136,7 @@ class Leadership(Role[int]):
         move = self.state.move
         if self.state.on_metadata(registration, self.replica.clock.monotonic_ms()):
             self._committed()
+        self._wake_deletions()
         if self.state.move != move:
             for subscription in self.subscriptions.values():
                 subscription.on_move()
@@ -145,7 +149,7 @@ class Leadership(Role[int]):
         they may yet survive, so that their outcome is unknown, and no definite refusal (P9).
         """
         self.is_over = True
-        self.on_remote_log()
+        self._wake_deletions()
         refusal: LogClusterError
         if isinstance(successor, Leadership):
             refusal = FencedLeaderEpoch(leader_epoch=successor.leader_epoch)
@@ -471,8 +475,34 @@ class Leadership(Role[int]):
             error = Disconnected if self.is_over else RequestTimedOut
             raise error("the controller has not committed the new start offset of the partition")
 
+    async def replicate_deletion(self, offset: int) -> None:
+        """Wait until no follower can serve the records below `offset` again, which this replica has deleted.
+
+        Raises:
+            Disconnected, RequestTimedOut: the deletion may or may not last.
+        """
+        state = self.state
+        if offset > state.deleted_offset:
+            state.deleted_offset = offset
+            for subscription in self.subscriptions.values():
+                subscription.on_deletion()
+        # A replica that is elected later has the start of a tiered partition from the metadata.
+        lacking = partial(state.replicas_lacking_deletion, offset, includes_eligible=not self.replica.is_tiered)
+        signal = self._start_committed = self._start_committed or Signal()
+        await signal.until(lambda: self.is_over or not lacking(), DELETION_TIMEOUT_MS)
+        if self.is_over:
+            raise Disconnected("the leader changed before the deletion was replicated")
+        if broker_ids := lacking():
+            raise RequestTimedOut(
+                f"the records are deleted on the leader, but not yet on broker {', '.join(map(str, broker_ids))}",
+                hint="they can return after a failover; repeat the deletion when the replicas are in sync",
+            )
+
     def on_remote_log(self) -> None:
         """See `Role`."""
+        self._wake_deletions()
+
+    def _wake_deletions(self) -> None:
         if self._start_committed is not None:
             self._start_committed.notify()
 
@@ -539,6 +569,7 @@ class Leadership(Role[int]):
         """The state took over a committed in-sync set that an answer of the controller told of."""
         if self.state.high_watermark > self.replica.high_watermark:
             self._committed()
+        self._wake_deletions()
         self._refuse_under_min()
 
     # -- followers -----------------------------------------------------------------------------------------------
@@ -561,6 +592,13 @@ class Leadership(Role[int]):
         ):
             self._committed()
         if state.has_outsiders and state.has_newcomer():
+            self._host.request_isr_change(self)
+
+    def on_replica_deleted(self, follower_id: int, offset: int) -> None:
+        """A follower has confirmed a deletion."""
+        self.state.on_replica_deleted(follower_id, offset)
+        self._wake_deletions()
+        if self.state.has_outsiders and self.state.has_newcomer():
             self._host.request_isr_change(self)
 
     def on_replica_room(self, follower_id: int, room: DiskSpaceLevel) -> None:

@@ -60,6 +60,9 @@ class FollowerSubscription(Protocol):
     def on_move(self) -> None:
         """The partition's move has changed."""
 
+    def on_deletion(self) -> None:
+        """The follower must confirm `LeaderState.deleted_offset`."""
+
     def end(self, error: LogClusterError) -> None:
         """The subscription is over; the follower is told why."""
 

@@ -41,11 +41,14 @@ from logcluster.model.limits import LOG_TAIL_CACHE_SIZE_BYTES_MAX
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
+from logcluster.runtime.fan_out import together
 from logcluster.runtime.scope import FaultHandler, TaskScope
 from logcluster.runtime.turn_end import TurnEnd
 from logcluster.storage.log_manager import LogManager
 
 CLOSING_THREADS_MAX: Final = 8
+DELETION_REPORTS_FEATURE_LEVEL: Final = 5
+"""Followers of release 0.14.0 do not confirm deletions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -320,6 +323,26 @@ class ReplicaManager:
         leadership.replica.check_not_restoring()
         leadership.replica.check_writable()
         return leadership.delete_records(before_offset)
+
+    async def commit_deletions(self, topic: str, index: int) -> None:
+        """Wait until the records that were deleted in a partition led here cannot be read again, from any replica.
+
+        Raises:
+            Disconnected, RequestTimedOut: the deletions may or may not last.
+        """
+        leadership = self.hosted.partition(topic, index).require_leader()
+        replica = leadership.replica
+        offset = replica.start_offset
+        await leadership.when_start_committed()
+        steps = [partial(self.sync_log_start, replica)]
+        if self.image.feature_level >= DELETION_REPORTS_FEATURE_LEVEL:
+            steps.append(partial(leadership.replicate_deletion, offset))
+        await together(*steps)
+
+    async def sync_log_start(self, replica: Replica) -> None:
+        """See `ReplicaUpkeep.sync_log_start`. The start of a tiered partition is in the metadata."""
+        if not replica.is_tiered:
+            await self._upkeep.sync_log_start(replica.log)
 
     def open_feed(self, stream: DirectStream, *, follower_id: int, follower_broker_epoch: int) -> ReplicaFeed:
         """The leader side of one replica stream."""

@@ -28,6 +28,7 @@ from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.ports import DirectStream
+from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.truncation_guard import can_wait, cuts_compacted_records, guarded, note_refusal
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
@@ -116,6 +117,8 @@ class StreamIdentity(Protocol):
 
     def note_refusal(self, key: TopicIdPartition) -> None: ...
 
+    async def sync_log_start(self, replica: Replica) -> None: ...
+
 
 class _Subscription:
     __slots__ = ("following", "handle")
@@ -154,6 +157,7 @@ class ReplicaStream:
         self._to_subscribe: dict[Following, None] = {}
         self._to_unsubscribe: list[int] = []
         self._to_report: dict[_Subscription, None] = {}
+        self._deletions: list[pb.DeletionReport] = []
         self._put_off: dict[_Subscription, list[PartitionNews]] = {}
         """What came for logs whose files are being made."""
         self._new_log_count = 0
@@ -295,6 +299,7 @@ class ReplicaStream:
         self._by_handle.clear()
         self._to_unsubscribe.clear()
         self._to_report.clear()
+        self._deletions.clear()
         self._put_off.clear()
         self._credit_to_give = 0
         self._is_room_reported = False
@@ -319,6 +324,7 @@ class ReplicaStream:
             self._to_report
             or self._to_subscribe
             or self._to_unsubscribe
+            or self._deletions
             or self._credit_to_give >= CREDIT_BYTES // 4
             or not self._is_room_reported
         )
@@ -337,7 +343,7 @@ class ReplicaStream:
                 log = replica.log
                 reports.append((subscription.handle, replica.reported_offset, log.log_end_offset, log.log_start_offset))
         credit_bytes, self._credit_to_give = self._credit_to_give, 0
-        if self._is_room_reported and not self._to_subscribe and not self._to_unsubscribe:
+        if self._is_room_reported and not (self._to_subscribe or self._to_unsubscribe or self._deletions):
             call.send_now((encode_reports(reports, credit_bytes),))
             return
         call.send_now((self._request(reports, credit_bytes).SerializeToString(),))
@@ -346,7 +352,8 @@ class ReplicaStream:
 
     def _request(self, reports: Sequence[Progress], credit_bytes: int) -> pb.ReplicateRequest:
         """Reports and everything else."""
-        request = pb.ReplicateRequest(credit_bytes=credit_bytes)
+        request = pb.ReplicateRequest(credit_bytes=credit_bytes, deletions=self._deletions)
+        self._deletions = []
         for handle, reported_offset, log_end_offset, log_start_offset in reports:
             request.reports.add(
                 handle=handle,
@@ -432,7 +439,7 @@ class ReplicaStream:
             self._call.write_soon()
 
     def _on_data(self, data: pb.PartitionData) -> None:
-        """Handle the end of a subscription, or data that a leader of 0.14.0 sent with an end or its greeting."""
+        """Handle the end of a subscription, a deletion, or data that a leader of 0.14.0 sent with a control message."""
         subscription = self._by_handle.get(data.handle)
         if subscription is not None and (data.HasField("error") or data.HasField("diverging_epoch")):
             self._take_put_off(subscription)
@@ -441,6 +448,30 @@ class ReplicaStream:
             self._on_news(
                 [(data.handle, data.batches, data.high_watermark, data.log_start_offset, data.log_end_offset)]
             )
+            if subscription is not None and data.deleted_offset:
+                self._scope.spawn(self._confirm_deletion(subscription, data.deleted_offset), name="deletion")
+
+    async def _confirm_deletion(self, subscription: _Subscription, deleted_offset: int) -> None:
+        """Report a deletion once it is durable. A replica that is not that far yet subscribes again."""
+        if subscription.handle not in self._by_handle:
+            return
+        following, replica = subscription.following, subscription.following.replica
+        if replica.is_tiered:
+            replica.hide_below(deleted_offset)  # the controller has committed it
+        is_deleted = replica.start_offset >= deleted_offset
+        if is_deleted:
+            try:
+                await self._identity.sync_log_start(replica)
+            except LogClusterError:
+                is_deleted = False
+        if subscription.handle not in self._by_handle:
+            return
+        if is_deleted:
+            self._deletions.append(pb.DeletionReport(handle=subscription.handle, deleted_offset=deleted_offset))
+        else:
+            self._drop_subscription(following)
+            self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
+        self._wake()
 
     def _on_news(self, all_news: Sequence[PartitionNews], was_put_off: bool = False) -> None:
         clock, by_handle = self._clock, self._by_handle

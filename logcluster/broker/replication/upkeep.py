@@ -25,13 +25,14 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.replication.producer_budget import SWEEP_INTERVAL_MS, ProducerBudget
 from logcluster.model.disk_space_level import DiskSpaceLevel
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import LogClusterError, RequestTimedOut
 from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
 from logcluster.runtime.ticks import wait_for_tick
+from logcluster.runtime.wakeups import Signal
 from logcluster.storage.append_times_file import entry_of
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_flush import SYNCER
@@ -53,6 +54,9 @@ TRIMMED_PER_TURN: Final = 5
 """Deleting the active segment of a log starts a new one, which waits for the disk."""
 SWEPT_PRODUCERS_PER_TURN: Final = 10_000
 SWEPT_PARTITION_COST: Final = 20
+LOG_START_TIMEOUT_MS: Final = 8_000
+LOG_START_RETRY_MS: Final = 500
+"""A checkpoint is skipped if any log is truncated meanwhile."""
 EARLY_RETENTION_MS: Final = 2_000
 """So often retention runs while the disk is short of room."""
 APPEND_TIMES_BYTES_PER_MS: Final = 100
@@ -112,6 +116,7 @@ class ReplicaUpkeep:
         self._checkpoint_wanted = asyncio.Event()
         self._has_new_times = False
         self._next_times_ms = 0
+        self._checkpointed = Signal()
         self._next_epochs_ms = 0
         self._trash: list[tuple[int, list[str]]] = []
         self._next_space_ms = 0
@@ -193,6 +198,7 @@ class ReplicaUpkeep:
             await self._checkpoint_wanted.wait()
             self._checkpoint_wanted.clear()
             await self.checkpoint()
+            self._checkpointed.notify()
             if self._has_new_times and self._clock.monotonic_ms() >= self._next_times_ms:
                 await self._write_append_times()
 
@@ -204,6 +210,25 @@ class ReplicaUpkeep:
         self._next_times_ms = self._clock.monotonic_ms() + sum(map(len, entries)) // APPEND_TIMES_BYTES_PER_MS
         with suppress(LogClusterError):  # the directory has stopped, and says so itself
             await self._disk.run(partial(self._log_manager.write_append_times, entries, writer=".background"))
+
+    async def sync_log_start(self, log: PartitionLog) -> None:
+        """Return when a restart would find the log's current start offset. Concurrent callers share a checkpoint.
+
+        Raises:
+            RequestTimedOut: no checkpoint could be written.
+        """
+        offset = log.log_start_offset
+
+        def is_stored() -> bool:
+            return not log.segment_count or self._log_manager.stored_log_start(log) >= offset
+
+        deadline_ms = self._clock.monotonic_ms() + LOG_START_TIMEOUT_MS
+        while not is_stored():
+            if self._clock.monotonic_ms() >= deadline_ms:
+                raise RequestTimedOut(f"the broker could not store the new start offset of {log.topic_partition}")
+            self.note_activity()
+            self._checkpoint_wanted.set()
+            await self._checkpointed.until(is_stored, LOG_START_RETRY_MS)
 
     async def _sweep_producers(self, budget: ProducerBudget, now_ms: int) -> None:
         cost = 0

@@ -25,6 +25,7 @@ class ReplicaProgress:
     __slots__ = (
         "broker_epoch",
         "broker_id",
+        "deleted_offset",
         "is_copying",
         "is_subscribed",
         "last_caught_up_ms",
@@ -49,6 +50,8 @@ class ReplicaProgress:
         self.reported_offset = 0
         self.log_end_offset = 0
         self.log_start_offset = 0
+        self.deleted_offset = 0
+        """It has confirmed, in its latest subscription, that the records below this offset are durably deleted."""
         self.last_caught_up_ms = last_caught_up_ms
         self.mark_offset = mark_offset
         self.mark_ms = now_ms

@@ -75,6 +75,7 @@ class LeaderState:
         "_pending",
         "_remotes",
         "committing_replicas",
+        "deleted_offset",
         "epoch_start_offset",
         "has_full_member",
         "has_outsiders",
@@ -120,6 +121,8 @@ class LeaderState:
         self.log_end_offset = log_end_offset
         self.reported_offset = reported_offset
         self.high_watermark = min(high_watermark, log_end_offset)
+        self.deleted_offset = 0
+        """Of the latest deletion by a client in this leader epoch. A replica must confirm it to join the ISR."""
         self.min_in_sync_replicas = settings.min_in_sync_replicas
         self.replica_lag_time_ms_max = settings.replica_lag_time_ms_max
         self._active = settings.active_broker_epochs
@@ -218,6 +221,14 @@ class LeaderState:
             raise OffsetNotAvailable(high_watermark=self.high_watermark, epoch_start_offset=self.epoch_start_offset)
         return self.high_watermark
 
+    def replicas_lacking_deletion(self, offset: int, *, includes_eligible: bool = True) -> list[int]:
+        """The followers that could lead or serve readers, and have not confirmed a deletion.
+
+        Below the minimum ISR, any replica may be eligible for election.
+        """
+        remotes = self._remotes.values() if includes_eligible and self.is_under_min else self._in_sync_remotes
+        return [remote.broker_id for remote in remotes if remote.deleted_offset < offset]
+
     # -- progress ------------------------------------------------------------------------------------------------
 
     def on_append(self, log_end_offset: int, now_ms: int) -> None:
@@ -300,6 +311,13 @@ class LeaderState:
         # ablation progress-per-process: skip
         remote.reported_offset = 0
         remote.log_end_offset = 0
+        remote.deleted_offset = 0
+
+    def on_replica_deleted(self, broker_id: int, offset: int) -> None:
+        """A subscribed follower has confirmed a deletion."""
+        remote = self._remotes.get(broker_id)
+        if remote is not None:
+            remote.deleted_offset = max(remote.deleted_offset, offset)
 
     def on_replica_gone(self, broker_id: int, now_ms: int) -> None:
         """The subscription of a replica ended: what it holds still counts, but its lag time runs from here on."""
@@ -373,7 +391,7 @@ class LeaderState:
 
     def _is_waited_for(self, remote: ReplicaProgress, now_ms: int) -> bool:
         """A newcomer that is about to join is waited for, so that it is not chased for ever by a moving watermark."""
-        if remote.is_copying:
+        if remote.is_copying or remote.deleted_offset < self.deleted_offset:
             return False
         return remote.is_subscribed and self._is_eligible(remote) and self._is_in_time(remote, now_ms)
 
@@ -383,6 +401,7 @@ class LeaderState:
             remote.reported_offset >= self.high_watermark
             # ablation isr-join-caught-up, isr-join-after-epoch-start: skip
             and remote.reported_offset >= self.epoch_start_offset
+            and remote.deleted_offset >= self.deleted_offset
             and remote.is_subscribed
             and not remote.is_copying
             and self._is_eligible(remote)

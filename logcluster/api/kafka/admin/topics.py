@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
+from itertools import islice
 from typing import Any, Final
 
 from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry
@@ -13,6 +14,7 @@ from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
 from logcluster.api.kafka.errors import POLICY_VIOLATION, error_code, error_fields
 from logcluster.api.kafka.requests import Request, Served, slow_down
 from logcluster.broker.requests.admin import AdminRequests
+from logcluster.broker.requests.admin.requests import DELETIONS_MAX
 from logcluster.broker.requests.visibility import refusal_by_id
 from logcluster.core.controller.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic, TopicResult
 from logcluster.model.caller import Caller
@@ -28,6 +30,7 @@ from logcluster.model.errors import (
     UnknownTopicId,
 )
 from logcluster.model.ids import TopicId
+from logcluster.runtime.fan_out import fan_out
 
 CREATE_TOPICS: Final = MessageApi("CreateTopics", (2, 7))
 DELETE_TOPICS: Final = MessageApi("DeleteTopics", (1, 6))
@@ -185,14 +188,21 @@ class TopicRequests:
     async def delete_records(self, message: Any, request: Request) -> Any:
         """Delete records below offsets, of partitions that are led here."""
         response = DELETE_RECORDS.response
-        topics: list[Any] = []
-        for topic in message.topics:
-            partitions: list[Any] = []
-            for asked in topic.partitions:
-                await request.turns.begin(DELETION_COST)
-                partitions.append(await self._delete_before(request.caller, topic.name, asked))
-            topics.append(response.DeleteRecordsTopicResult(name=topic.name, partitions=partitions))
-        return response(topics=topics)
+
+        async def delete(item: tuple[str, Any]) -> Any:
+            await request.turns.begin(DELETION_COST)
+            return await self._delete_before(request.caller, *item)
+
+        asked = [(topic.name, partition) for topic in message.topics for partition in topic.partitions]
+        results = iter(await fan_out(delete, asked, limit=DELETIONS_MAX))
+        return response(
+            topics=[
+                response.DeleteRecordsTopicResult(
+                    name=topic.name, partitions=list(islice(results, len(topic.partitions)))
+                )
+                for topic in message.topics
+            ]
+        )
 
     async def _delete_before(self, caller: Caller, topic: str, asked: Any) -> Any:
         answer = DELETE_RECORDS.response.DeleteRecordsTopicResult.DeleteRecordsPartitionResult

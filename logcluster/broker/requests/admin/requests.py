@@ -58,6 +58,8 @@ from logcluster.model.internal_topics import is_internal
 from logcluster.model.names import check_group_id
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
+DELETIONS_MAX: Final = 200
+"""How many partitions of one request wait together for their deletions to be replicated."""
 FORWARD_TIMEOUT_MS: Final = 20_000
 LOCAL_METADATA_TIMEOUT_MS: Final = 3_000
 _DESTRUCTIVE: Final = (DeleteTopics, AlterTopicConfig, AlterGroupConfig, AlterSettings)

@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 from logcluster.wire.gen.logcluster.v1 import errors_pb2 as logcluster_dot_v1_dot_errors__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(logcluster/internal/v1/replication.proto\x12\x16logcluster.internal.v1\x1a\x1alogcluster/v1/errors.proto\"\x90\x02\n\x10ReplicateRequest\x12\x33\n\x05hello\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.ReplicaHello\x12=\n\tsubscribe\x18\x02 \x03(\x0b\x32*.logcluster.internal.v1.PartitionSubscribe\x12\x13\n\x0bunsubscribe\x18\x03 \x03(\x05\x12\x37\n\x07reports\x18\x04 \x03(\x0b\x32&.logcluster.internal.v1.ProgressReport\x12\x14\n\x0c\x63redit_bytes\x18\x05 \x01(\x03\x12\x16\n\tdisk_room\x18\x06 \x01(\x05H\x00\x88\x01\x01\x42\x0c\n\n_disk_room\"\x97\x01\n\x0cReplicaHello\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x11\n\tbroker_id\x18\x02 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x03 \x01(\x03\x12\x11\n\tleader_id\x18\x04 \x01(\x05\x12\x1b\n\x13leader_broker_epoch\x18\x05 \x01(\x03\x12\x1a\n\x12reads_fixed_fields\x18\x06 \x01(\x08\"\x84\x02\n\x12PartitionSubscribe\x12\x0e\n\x06handle\x18\x01 \x01(\x05\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x04 \x01(\x05\x12\x14\n\x0c\x66\x65tch_offset\x18\x05 \x01(\x03\x12\x17\n\nlast_epoch\x18\x06 \x01(\x05H\x00\x88\x01\x01\x12\x18\n\x10log_start_offset\x18\x07 \x01(\x03\x12\x17\n\x0freported_offset\x18\x08 \x01(\x03\x12\x1d\n\x10\x61ppend_times_end\x18\t \x01(\x03H\x01\x88\x01\x01\x42\r\n\x0b_last_epochB\x13\n\x11_append_times_end\"k\n\x0eProgressReport\x12\x0e\n\x06handle\x18\x01 \x01(\x05\x12\x17\n\x0freported_offset\x18\x02 \x01(\x03\x12\x16\n\x0elog_end_offset\x18\x03 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x04 \x01(\x03\"\xbb\x01\n\x11ReplicateResponse\x12\x39\n\npartitions\x18\x01 \x03(\x0b\x32%.logcluster.internal.v1.PartitionData\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x1a\n\x12reads_fixed_fields\x18\x03 \x01(\x08\x12\x39\n\x0c\x61ppend_times\x18\x04 \x03(\x0b\x32#.logcluster.internal.v1.AppendTimes\"D\n\x0b\x41ppendTimes\x12\x0e\n\x06handle\x18\x01 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\x12\x0f\n\x07periods\x18\x03 \x03(\x03\"\xf9\x01\n\rPartitionData\x12\x0e\n\x06handle\x18\x01 \x01(\x05\x12\x0f\n\x07\x62\x61tches\x18\x02 \x01(\x0c\x12\x16\n\x0ehigh_watermark\x18\x03 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x04 \x01(\x03\x12?\n\x0f\x64iverging_epoch\x18\x05 \x01(\x0b\x32&.logcluster.internal.v1.DivergingEpoch\x12)\n\x05\x65rror\x18\x06 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12\x16\n\x0elog_end_offset\x18\x07 \x01(\x03\x12\x11\n\tproducers\x18\x08 \x01(\x0c\":\n\x0e\x44ivergingEpoch\x12\x14\n\x0cleader_epoch\x18\x01 \x01(\x05\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x32z\n\x12ReplicationService\x12\x64\n\tReplicate\x12(.logcluster.internal.v1.ReplicateRequest\x1a).logcluster.internal.v1.ReplicateResponse(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(logcluster/internal/v1/replication.proto\x12\x16logcluster.internal.v1\x1a\x1alogcluster/v1/errors.proto\"\xcb\x02\n\x10ReplicateRequest\x12\x33\n\x05hello\x18\x01 \x01(\x0b\x32$.logcluster.internal.v1.ReplicaHello\x12=\n\tsubscribe\x18\x02 \x03(\x0b\x32*.logcluster.internal.v1.PartitionSubscribe\x12\x13\n\x0bunsubscribe\x18\x03 \x03(\x05\x12\x37\n\x07reports\x18\x04 \x03(\x0b\x32&.logcluster.internal.v1.ProgressReport\x12\x14\n\x0c\x63redit_bytes\x18\x05 \x01(\x03\x12\x16\n\tdisk_room\x18\x06 \x01(\x05H\x00\x88\x01\x01\x12\x39\n\tdeletions\x18\x07 \x03(\x0b\x32&.logcluster.internal.v1.DeletionReportB\x0c\n\n_disk_room\"8\n\x0e\x44\x65letionReport\x12\x0e\n\x06handle\x18\x01 \x01(\x05\x12\x16\n\x0e\x64\x65leted_offset\x18\x02 \x01(\x03\"\x97\x01\n\x0cReplicaHello\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x11\n\tbroker_id\x18\x02 \x01(\x05\x12\x14\n\x0c\x62roker_epoch\x18\x03 \x01(\x03\x12\x11\n\tleader_id\x18\x04 \x01(\x05\x12\x1b\n\x13leader_broker_epoch\x18\x05 \x01(\x03\x12\x1a\n\x12reads_fixed_fields\x18\x06 \x01(\x08\"\x84\x02\n\x12PartitionSubscribe\x12\x0e\n\x06handle\x18\x01 \x01(\x05\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x14\n\x0cleader_epoch\x18\x04 \x01(\x05\x12\x14\n\x0c\x66\x65tch_offset\x18\x05 \x01(\x03\x12\x17\n\nlast_epoch\x18\x06 \x01(\x05H\x00\x88\x01\x01\x12\x18\n\x10log_start_offset\x18\x07 \x01(\x03\x12\x17\n\x0freported_offset\x18\x08 \x01(\x03\x12\x1d\n\x10\x61ppend_times_end\x18\t \x01(\x03H\x01\x88\x01\x01\x42\r\n\x0b_last_epochB\x13\n\x11_append_times_end\"k\n\x0eProgressReport\x12\x0e\n\x06handle\x18\x01 \x01(\x05\x12\x17\n\x0freported_offset\x18\x02 \x01(\x03\x12\x16\n\x0elog_end_offset\x18\x03 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x04 \x01(\x03\"\xbb\x01\n\x11ReplicateResponse\x12\x39\n\npartitions\x18\x01 \x03(\x0b\x32%.logcluster.internal.v1.PartitionData\x12\x14\n\x0c\x62roker_epoch\x18\x02 \x01(\x03\x12\x1a\n\x12reads_fixed_fields\x18\x03 \x01(\x08\x12\x39\n\x0c\x61ppend_times\x18\x04 \x03(\x0b\x32#.logcluster.internal.v1.AppendTimes\"D\n\x0b\x41ppendTimes\x12\x0e\n\x06handle\x18\x01 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\x12\x0f\n\x07periods\x18\x03 \x03(\x03\"\x91\x02\n\rPartitionData\x12\x0e\n\x06handle\x18\x01 \x01(\x05\x12\x0f\n\x07\x62\x61tches\x18\x02 \x01(\x0c\x12\x16\n\x0ehigh_watermark\x18\x03 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x04 \x01(\x03\x12?\n\x0f\x64iverging_epoch\x18\x05 \x01(\x0b\x32&.logcluster.internal.v1.DivergingEpoch\x12)\n\x05\x65rror\x18\x06 \x01(\x0b\x32\x1a.logcluster.v1.ErrorDetail\x12\x16\n\x0elog_end_offset\x18\x07 \x01(\x03\x12\x11\n\tproducers\x18\x08 \x01(\x0c\x12\x16\n\x0e\x64\x65leted_offset\x18\t \x01(\x03\":\n\x0e\x44ivergingEpoch\x12\x14\n\x0cleader_epoch\x18\x01 \x01(\x05\x12\x12\n\nend_offset\x18\x02 \x01(\x03\x32z\n\x12ReplicationService\x12\x64\n\tReplicate\x12(.logcluster.internal.v1.ReplicateRequest\x1a).logcluster.internal.v1.ReplicateResponse(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -23,21 +23,23 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.repl
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_REPLICATEREQUEST']._serialized_start=97
-  _globals['_REPLICATEREQUEST']._serialized_end=369
-  _globals['_REPLICAHELLO']._serialized_start=372
-  _globals['_REPLICAHELLO']._serialized_end=523
-  _globals['_PARTITIONSUBSCRIBE']._serialized_start=526
-  _globals['_PARTITIONSUBSCRIBE']._serialized_end=786
-  _globals['_PROGRESSREPORT']._serialized_start=788
-  _globals['_PROGRESSREPORT']._serialized_end=895
-  _globals['_REPLICATERESPONSE']._serialized_start=898
-  _globals['_REPLICATERESPONSE']._serialized_end=1085
-  _globals['_APPENDTIMES']._serialized_start=1087
-  _globals['_APPENDTIMES']._serialized_end=1155
-  _globals['_PARTITIONDATA']._serialized_start=1158
-  _globals['_PARTITIONDATA']._serialized_end=1407
-  _globals['_DIVERGINGEPOCH']._serialized_start=1409
-  _globals['_DIVERGINGEPOCH']._serialized_end=1467
-  _globals['_REPLICATIONSERVICE']._serialized_start=1469
-  _globals['_REPLICATIONSERVICE']._serialized_end=1591
+  _globals['_REPLICATEREQUEST']._serialized_end=428
+  _globals['_DELETIONREPORT']._serialized_start=430
+  _globals['_DELETIONREPORT']._serialized_end=486
+  _globals['_REPLICAHELLO']._serialized_start=489
+  _globals['_REPLICAHELLO']._serialized_end=640
+  _globals['_PARTITIONSUBSCRIBE']._serialized_start=643
+  _globals['_PARTITIONSUBSCRIBE']._serialized_end=903
+  _globals['_PROGRESSREPORT']._serialized_start=905
+  _globals['_PROGRESSREPORT']._serialized_end=1012
+  _globals['_REPLICATERESPONSE']._serialized_start=1015
+  _globals['_REPLICATERESPONSE']._serialized_end=1202
+  _globals['_APPENDTIMES']._serialized_start=1204
+  _globals['_APPENDTIMES']._serialized_end=1272
+  _globals['_PARTITIONDATA']._serialized_start=1275
+  _globals['_PARTITIONDATA']._serialized_end=1548
+  _globals['_DIVERGINGEPOCH']._serialized_start=1550
+  _globals['_DIVERGINGEPOCH']._serialized_end=1608
+  _globals['_REPLICATIONSERVICE']._serialized_start=1610
+  _globals['_REPLICATIONSERVICE']._serialized_end=1732
 # @@protoc_insertion_point(module_scope)

@@ -31,6 +31,7 @@ class ReplicateRequest(_message.Message):
     REPORTS_FIELD_NUMBER: _builtins.int
     CREDIT_BYTES_FIELD_NUMBER: _builtins.int
     DISK_ROOM_FIELD_NUMBER: _builtins.int
+    DELETIONS_FIELD_NUMBER: _builtins.int
     credit_bytes: _builtins.int
     """Additional record bytes that the leader may send."""
     disk_room: _builtins.int
@@ -54,6 +55,10 @@ class ReplicateRequest(_message.Message):
 
     @_builtins.property
     def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProgressReport]: ...
+    @_builtins.property
+    def deletions(self) -> _containers.RepeatedCompositeFieldContainer[Global___DeletionReport]:
+        """Responses to PartitionData.deleted_offset."""
+
     def __init__(
         self,
         *,
@@ -63,16 +68,40 @@ class ReplicateRequest(_message.Message):
         reports: _abc.Iterable[Global___ProgressReport] | None = ...,
         credit_bytes: _builtins.int = ...,
         disk_room: _builtins.int | None = ...,
+        deletions: _abc.Iterable[Global___DeletionReport] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_disk_room", b"_disk_room", "disk_room", b"disk_room", "hello", b"hello"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk_room", b"_disk_room", "credit_bytes", b"credit_bytes", "disk_room", b"disk_room", "hello", b"hello", "reports", b"reports", "subscribe", b"subscribe", "unsubscribe", b"unsubscribe"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk_room", b"_disk_room", "credit_bytes", b"credit_bytes", "deletions", b"deletions", "disk_room", b"disk_room", "hello", b"hello", "reports", b"reports", "subscribe", b"subscribe", "unsubscribe", b"unsubscribe"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__disk_room: _TypeAlias = _typing.Literal["disk_room"]  # noqa: Y015
     _WhichOneofArgType__disk_room: _TypeAlias = _typing.Literal["_disk_room", b"_disk_room"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__disk_room) -> _WhichOneofReturnType__disk_room | None: ...
 
 Global___ReplicateRequest: _TypeAlias = ReplicateRequest  # noqa: Y015
+
+@_typing.final
+class DeletionReport(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HANDLE_FIELD_NUMBER: _builtins.int
+    DELETED_OFFSET_FIELD_NUMBER: _builtins.int
+    handle: _builtins.int
+    deleted_offset: _builtins.int
+    """The follower serves no record below this offset, even after a power loss."""
+    def __init__(
+        self,
+        *,
+        handle: _builtins.int = ...,
+        deleted_offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deleted_offset", b"deleted_offset", "handle", b"handle"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DeletionReport: _TypeAlias = DeletionReport  # noqa: Y015
 
 @_typing.final
 class ReplicaHello(_message.Message):
@@ -264,7 +293,7 @@ Global___AppendTimes: _TypeAlias = AppendTimes  # noqa: Y015
 
 @_typing.final
 class PartitionData(_message.Message):
-    """The end of a subscription. Only 0.14.0 also sends data in this form."""
+    """The end of a subscription, or a deletion. Only 0.14.0 also sends data in this form."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -276,6 +305,7 @@ class PartitionData(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
     PRODUCERS_FIELD_NUMBER: _builtins.int
+    DELETED_OFFSET_FIELD_NUMBER: _builtins.int
     handle: _builtins.int
     batches: _builtins.bytes
     """Record batches, with offsets and leader epochs assigned, that continue the follower's log."""
@@ -286,6 +316,10 @@ class PartitionData(_message.Message):
     producers: _builtins.bytes
     """Only with OFFSET_OUT_OF_RANGE: a snapshot of the producer state below log_start_offset, for a
     follower that restarts its log there.
+    """
+    deleted_offset: _builtins.int
+    """From feature level 5 on: a client has deleted the records below this offset, and the follower
+    must confirm that with a DeletionReport.
     """
     @_builtins.property
     def diverging_epoch(self) -> Global___DivergingEpoch:
@@ -306,10 +340,11 @@ class PartitionData(_message.Message):
         error: _errors_pb2.ErrorDetail | None = ...,
         log_end_offset: _builtins.int = ...,
         producers: _builtins.bytes = ...,
+        deleted_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["diverging_epoch", b"diverging_epoch", "error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "diverging_epoch", b"diverging_epoch", "error", b"error", "handle", b"handle", "high_watermark", b"high_watermark", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "producers", b"producers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "deleted_offset", b"deleted_offset", "diverging_epoch", b"diverging_epoch", "error", b"error", "handle", b"handle", "high_watermark", b"high_watermark", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "producers", b"producers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
