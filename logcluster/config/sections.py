@@ -295,9 +295,8 @@ class BrokerSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """A running broker hands over its work when its disk has been slow, or a link to or from it has failed, for this
     long. The value in effect is at least one second more than `broker.session_timeout_ms`."""
     torn_log_wait_ms: Milliseconds = 30_000
-    """After all in-sync replicas were down, how long the controller waits for another replica before it elects one
-    that stopped uncleanly, and whose log may be torn or an old copy. The wait continues while fewer than
-    `min.insync.replicas` replicas are active."""
+    """After all in-sync replicas were down, how long the controller waits for the other replicas before it elects one
+    that stopped uncleanly. The wait continues for as long as an absent replica may have the only copy of a record."""
     replica_lag_time_max_ms: Dynamic[Milliseconds] = 10_000
     """A follower that has not caught up for this long is removed from the in-sync replicas."""
     retention_check_interval_ms: Dynamic[Milliseconds] = 300_000

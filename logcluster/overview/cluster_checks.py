@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
+from logcluster.overview.text import election_obstacle
+
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import QuorumFacts
     from logcluster.client.admin.moves import MoveFacts
@@ -230,7 +232,9 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
                 continue
             name = f"{topic.name}-{partition.partition}"
             if partition.leader_id is None:
-                offline.append(f"{name} (replicas {', '.join(map(str, partition.replicas))})")
+                obstacle = election_obstacle(partition)
+                reason = "" if obstacle is None else f" [{obstacle}]"
+                offline.append(f"{name} (replicas {', '.join(map(str, partition.replicas))}){reason}")
             if is_under_minimum(partition, min_in_sync.get(topic.name, 1)):
                 short.append(name)
             elif in_sync < partition.replication_factor and partition.leader_id is not None:
@@ -240,7 +244,8 @@ def partitions(topics: Iterable[TopicFacts], min_in_sync: Mapping[str, int]) -> 
     return [
         _partition_check(
             "partitions-offline", offline, total, "have no leader",
-            "start the brokers of these replicas; one that logs `log_torn` waits for the others before it leads",
+            "start the brokers of these replicas; if one is lost for good, `logcluster partition elect TOPIC PARTITION "
+            "--unclean` gives up the records that only it had",
         ),
         _partition_check(
             "partitions-under-min-isr", short, total, "reject writes with acks=all",

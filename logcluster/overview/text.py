@@ -46,6 +46,17 @@ def partition_state(facts: PartitionFacts) -> str:
     return "ok" if len(facts.in_sync_replicas) >= facts.replication_factor else "under-replicated"
 
 
+def election_obstacle(facts: PartitionFacts) -> str | None:
+    """Why a partition has no leader although some of its replicas are running; None in any other state."""
+    absent = facts.offline_replicas
+    if facts.leader_id is not None or len(absent) == len(facts.replicas):
+        return None
+    awaited = [member for member in absent if member in facts.eligible_leader_replicas] or absent
+    if not awaited:
+        return "no replica has shown that its log is complete and undamaged"
+    return f"waits for broker {', '.join(map(str, awaited))}: the running replicas may lack acknowledged records"
+
+
 def stall_name(stall: QueueStall) -> str:
     """`jobs-0 of workers (retry-limit)`."""
     return printable(f"{stall.topic}-{stall.partition} of {stall.group} ({stall.reason})")

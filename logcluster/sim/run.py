@@ -371,8 +371,6 @@ def _draw_world(options: RunOptions) -> WorldOptions:
         world_options = replace(world_options, settings=settings, serves_mqtt=True)
     if _needs(options, "tiering"):
         world_options = replace(world_options, settings={**world_options.settings, **TIERING_SETTINGS})
-    if _needs(options, "old_copies"):
-        world_options = replace(world_options, settings={**world_options.settings, **old_copies.SETTINGS})
     if _has_users(options):
         world_options = replace(world_options, settings={**world_options.settings, **USERS_SETTINGS})
     return replace(world_options, serves_sqs=_needs(options, "sqs"))

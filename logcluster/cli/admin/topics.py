@@ -23,6 +23,7 @@ from logcluster.model.routing.entries import is_resource_name
 from logcluster.model.routing.holding import (
     is_holding_topic,
 )
+from logcluster.overview.text import election_obstacle
 
 topics = new_group("Create, inspect, change and delete topics.")
 
@@ -135,6 +136,9 @@ async def describe(settings: Settings, name: NameArgument) -> None:
     )
     columns = ["partition", "leader", "leader_epoch", "replicas", "in_sync_replicas", "log_start_offset"]
     print_table([*columns, "high_watermark", "state", *move_columns(rows)], rows)
+    for partition in facts.partitions:
+        if obstacle := election_obstacle(partition):
+            note(f"partition {partition.partition} has no leader ({obstacle})")
     echo()
     if remotes:
         topic_tiering.print_remote(rows)

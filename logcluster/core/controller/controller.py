@@ -128,7 +128,7 @@ class Controller:
         self.state = ControllerState(image) if state is None else state
         invariant(self.state.image is image, "an active term starts from the committed metadata", offset=image.offset)
         self.sessions = BrokerSessions(
-            image.brokers,
+            image,
             now_ms=now_ms,
             timeout_ms=config.session_timeout_ms,
             grace_ms=config.disconnect_grace_ms,

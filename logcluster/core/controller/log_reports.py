@@ -3,20 +3,27 @@
 An eligible replica has all committed records, unless its disk has lost some: recovery truncated corruption as a torn
 write, or the disk is an old copy. Its broker cannot tell, so a replica is *unverified* from an unclean start until it
 is in sync again. A verified eligible replica is elected at once. Otherwise, the logs are compared.
+
+No timeout elects a log that may lack what an absent replica has. It takes two replicas that were in sync until the end
+to do without an eligible one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
+from typing import Final
 
 from logcluster.core.controller.requests import Heartbeat
 from logcluster.core.controller.state import PartitionKey
-from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.log_comparison import best_copies, common_end
 from logcluster.model.probes import probe
 from logcluster.model.replica_reports import ReplicaReport
+
+WITNESSES_MIN: Final = 2
+"""One disk can lose records without a trace."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,12 +40,19 @@ class LogReports:
     """What brokers have reported to the active controller about their logs.
 
     Args:
-        unheard: the brokers that have not sent a heartbeat to this controller. Any of their logs may be unverified.
+        initial: the metadata with which this controller started. Until a broker's first heartbeat, any of its logs
+            may be unverified.
         wait_ms: how long an unverified log waits for the reports of other replicas.
     """
 
-    def __init__(self, unheard: Iterable[int] = (), *, wait_ms: int = 0) -> None:
-        self._doubted = set(unheard)
+    def __init__(self, initial: MetadataImage = EMPTY, *, wait_ms: int = 0) -> None:
+        self._initial = initial
+        self._survivors: set[int] = set()
+        """Brokers whose process of the initial metadata has sent a heartbeat."""
+        self._with_new_disk: set[int] = set()
+        self._resumed: set[PartitionKey] = set()
+        """Partitions of the initial metadata for which `choose` has found a leader."""
+        self._doubted = set(initial.brokers)
         """Brokers whose logs count as unverified unless a report says otherwise."""
         self._returning: set[int] = set()
         """Brokers that are about to become active."""
@@ -50,6 +64,11 @@ class LogReports:
     def note(self, heartbeat: Heartbeat, image: MetadataImage, *, now_ms: int) -> bool:
         """Record the reports in a heartbeat. Returns whether logs that it does not name have become verified."""
         broker_id, self._now_ms = heartbeat.broker_id, now_ms
+        if (initial := self._initial.brokers.get(broker_id)) is not None:
+            if initial.broker_epoch == heartbeat.broker_epoch:
+                self._survivors.add(broker_id)
+            if initial.directory_id != image.brokers[broker_id].directory_id:
+                self._with_new_disk.add(broker_id)
         has_gained_trust = broker_id in self._doubted and not heartbeat.has_unverified_logs
         self._doubted.discard(broker_id)
         if heartbeat.has_unverified_logs:
@@ -105,19 +124,17 @@ class LogReports:
         return max(partition.leader_epoch, *(entry.report.leader_epoch for entry in entries.values()))
 
     def choose(
-        self,
-        partition: PartitionRegistration,
-        eligible: Sequence[int],
-        active: Set[int],
-        *,
-        may_wait: bool,
-        min_in_sync: int,
+        self, partition: PartitionRegistration, eligible: Sequence[int], active: Set[int], *, may_wait: bool
     ) -> int | None:
-        """Return the replica that should lead, or None if no eligible one is active or the election must wait.
+        """Return the replica that should lead, or None if no eligible one is active or the election must wait."""
+        chosen = self._choose(partition, eligible, active, may_wait=may_wait)
+        if chosen is not None and self._initial.partition(partition.topic_id, partition.partition) is not None:
+            self._resumed.add((partition.topic_id, partition.partition))
+        return chosen
 
-        The wait for an absent replica ends only when `min_in_sync` others have reported. Fewer could commit
-        nothing, so their election would risk the absent replica's records only to serve reads.
-        """
+    def _choose(
+        self, partition: PartitionRegistration, eligible: Sequence[int], active: Set[int], *, may_wait: bool
+    ) -> int | None:
         candidates = [member for member in eligible if member in active]
         if not candidates or len(partition.replicas) == 1:
             return next(iter(candidates), None)
@@ -137,29 +154,44 @@ class LogReports:
         # ablation torn-log-waits: True
         if not may_wait:
             return candidates[0] if best is None else best
-        if best is not None and partition.leader_id is None:
+        if best is not None and partition.leader_id is None and not _lacks_committed(partition, logs[best], logs):
+            # ablation election-awaits-registration: (member for member in partition.replicas if member in active)
+            present = (member for member in partition.replicas if member in active or member in self._returning)
+            awaited = {*eligible, *present}
+            are_all_torn = all(member in entries and entries[member].is_torn for member in eligible)
+            if are_all_torn:
+                # A replica that was fenced just before the others may have the only intact log.
+                awaited.update(partition.replicas if partition.move is None else partition.move.original)
             waited_ms = self._now_ms - min(entries[member].since_ms for member in candidates if member in entries)
             if waited_ms < self._wait_ms:
-                # ablation election-awaits-registration: (member for member in partition.replicas if member in active)
-                present = (member for member in partition.replicas if member in active or member in self._returning)
-                awaited = {*eligible, *present}
-                if all(member in entries and entries[member].is_torn for member in eligible):
-                    # A replica that was fenced just before the others may have the only intact log.
-                    awaited.update(partition.replicas)
                 overall = _best(partition, eligible, logs)  # its broker may have failed again
                 is_decided = awaited <= logs.keys() and overall is not None and _holds(logs[best], logs[overall])
+            elif not all(member in logs for member in candidates):
+                is_decided = False
+            elif len(candidates) == len(eligible):
+                is_decided = not are_all_torn or awaited <= {*logs, *active, *self._returning}
             else:
-                # ablation wait-ends-with-min-isr: bool(logs.keys() & active)
-                has_enough = len(logs.keys() & active) >= min_in_sync
-                is_decided = all(member in logs for member in candidates) and (
-                    len(candidates) == len(eligible)
-                    or (has_enough and not _is_contradicted(partition, logs[best], logs))
-                )
+                complete = [entries[one] for one in {*eligible, *self._in_sync_at_outage(partition)} & active & {*logs}]
+                # ablation absent-replica-is-awaited: True
+                has_witnesses = len(complete) >= WITNESSES_MIN and not all(entry.is_torn for entry in complete)
+                is_decided = has_witnesses and not _lacks_later_records(partition, logs[best], logs)
             if is_decided:
                 probe("controller.election.logs_compared")
                 return best
         probe("controller.election.torn_log_waits")
         return None
+
+    def _in_sync_at_outage(self, partition: PartitionRegistration) -> Set[int]:
+        """The ISR that this controller found, if none of its processes has survived and nobody has led since.
+
+        Those that left it first are not eligible, although nothing was committed without them.
+        """
+        key = partition.topic_id, partition.partition
+        initial = self._initial.partition(*key)
+        if initial is None or key in self._resumed or initial.history_epoch != partition.history_epoch:
+            return frozenset()
+        members = frozenset(initial.in_sync_replicas)
+        return frozenset() if members & self._survivors else members - self._with_new_disk
 
 
 def reports_in(heartbeat: Heartbeat, image: MetadataImage) -> list[tuple[PartitionRegistration, ReplicaReport]]:
@@ -197,12 +229,22 @@ def _holds(log: ReplicaReport, other: ReplicaReport) -> bool:
     return common_end(log, other) == other.end_offset
 
 
-def _is_contradicted(partition: PartitionRegistration, best: ReplicaReport, logs: Mapping[int, ReplicaReport]) -> bool:
-    """Whether another log has records that `best` lacks, and that are committed or belong to a later leader."""
+def _lacks_committed(partition: PartitionRegistration, best: ReplicaReport, logs: Mapping[int, ReplicaReport]) -> bool:
+    """Whether another log has committed records that `best` lacks."""
+    # ablation contradicted-log-waits: ()
     for other in logs.values():
-        fork = common_end(best, other)
-        is_later = other.last_epoch > best.last_epoch and best.high_watermark <= fork < other.end_offset
-        # ablation contradicted-log-waits: False
-        if other.last_epoch >= partition.history_epoch and (other.high_watermark > fork or is_later):
+        if other.last_epoch >= partition.history_epoch and other.high_watermark > common_end(best, other):
             return True
     return False
+
+
+def _lacks_later_records(
+    partition: PartitionRegistration, best: ReplicaReport, logs: Mapping[int, ReplicaReport]
+) -> bool:
+    """Whether another log has records of a later leader, which may have been committed."""
+    return any(
+        other.last_epoch > best.last_epoch
+        and other.last_epoch >= partition.history_epoch
+        and best.high_watermark <= common_end(best, other) < other.end_offset
+        for other in logs.values()
+    )

@@ -189,15 +189,14 @@ def elect(
         probe("controller.election.in_sync_replicas_inactive")
         return Election(None, in_sync)
     may_wait = not (wish.allow_unclean or rules.is_unclean_allowed)
-    min_in_sync = rules.effective_min_in_sync(before)
-    best = live.logs.choose(before, eligible, active, may_wait=may_wait, min_in_sync=min_in_sync)
+    best = live.logs.choose(before, eligible, active, may_wait=may_wait)
     # ablation eligible-replicas-first: False
     if best is not None:
         probe("controller.election.eligible_replica")
         return Election(best, (best,))
     # ablation eligible-replicas-first: True
     if not eligible:
-        last = live.logs.choose(before, last_known, active, may_wait=may_wait, min_in_sync=min_in_sync)
+        last = live.logs.choose(before, last_known, active, may_wait=may_wait)
         if last is not None:
             probe("controller.election.last_known_leader")
             # ablation eligible-replicas-first: with is_unclean=False

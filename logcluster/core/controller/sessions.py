@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from logcluster.core.controller.log_reports import LogReports
 from logcluster.core.controller.state import PartitionKey
+from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration, replica_hosts
 from logcluster.core.rights.storage import StorageUses
 from logcluster.model.probes import probe
@@ -61,7 +62,7 @@ class BrokerSessions:
 
     def __init__(
         self,
-        brokers: Mapping[int, BrokerRegistration],
+        image: MetadataImage,
         *,
         now_ms: int,
         timeout_ms: int,
@@ -69,7 +70,7 @@ class BrokerSessions:
         torn_log_wait_ms: int,
     ) -> None:
         self.damaged: dict[PartitionKey, dict[int, int]] = {}
-        self.logs = LogReports(brokers, wait_ms=torn_log_wait_ms)
+        self.logs = LogReports(image, wait_ms=torn_log_wait_ms)
         self.full: set[int] = set()
         self.machines: dict[int, str] = {}
         self.storage = StorageUses()
@@ -78,7 +79,7 @@ class BrokerSessions:
         self._grace_ms = grace_ms
         self._sessions = {
             broker_id: Session(broker_epoch=broker.broker_epoch, last_contact_ms=now_ms)
-            for broker_id, broker in brokers.items()
+            for broker_id, broker in image.brokers.items()
         }
 
     def get(self, broker_id: int) -> Session | None:

@@ -26,8 +26,6 @@ from logcluster.sim.faults.process_faults import stop
 from logcluster.sim.faults.swarm import RECIPES, log_uniform
 from logcluster.storage.raft_store import RaftStore
 
-SETTINGS: Final = {"broker.torn_log_wait_ms": 30_000}
-"""The default. The guarantees require an intact replica to return within this time."""
 PERIOD_MS: Final = 4_000
 JOURNAL_PROBABILITY: Final = 0.5
 OUTAGE_PROBABILITY: Final = 0.6

@@ -12,9 +12,8 @@ _SOURCE: Final = "KIP-966; a machine restored from a snapshot"
 _LOSS: Final = frozenset({"lost-write", "committed-record-lost"})
 _NO_CHECKPOINTS: Final = StageOptions(settings={"data.checkpoint_interval_ms": 600_000})
 """Replicas then forget their high watermark in a crash, so that no refusal to truncate hides a wrong election."""
-_WAITS_BRIEFLY: Final = StageOptions(
-    brokers=5, settings={"broker.torn_log_wait_ms": 300, "data.checkpoint_interval_ms": 100}
-)
+_WAITS_BRIEFLY: Final = StageOptions(brokers=5, settings={**_NO_CHECKPOINTS.settings, "broker.torn_log_wait_ms": 300})
+_MANY_CHECKPOINTS: Final = StageOptions(brokers=5, settings={"data.checkpoint_interval_ms": 100})
 
 
 async def _outage(stage: Stage, *, is_clean_copy: bool = False) -> tuple[int, int]:
@@ -46,36 +45,52 @@ async def _returns_first(stage: Stage, *, is_clean_copy: bool = False, restarts_
 
 
 async def _outage_of_three(stage: Stage, *, third_has_more: bool) -> int:
-    """Let an old copy return beside a replica that is not eligible, and one of them lead. Returns the absent one."""
+    """Let an old copy return beside a replica that is not eligible. Returns the other eligible one, which is down."""
     old, absent, third = stage.others(stage.controller())[:3]
     await stage.create_topic("orders", [old, absent, third])
     writer = await stage.writer()
     await stage.send(writer, "orders", 3)
-    copy = stage.machine(old).copy_disk()
+    copies = {node: stage.machine(node).copy_disk() for node in (old, absent)}
     if third_has_more:
         await stage.send(writer, "orders", 3)
     stage.crash(third)
     await stage.wait_until(lambda: third not in stage.in_sync("orders"), "the third replica is not eligible")
     if not third_has_more:
         await stage.send(writer, "orders", 3)
-        stage.excuse_leaders("orders")
     await stage.sleep(400)
     stage.crash(old, absent)
-    stage.machine(old).restore_disk(copy)
+    for node in (old, absent) if third_has_more else (old,):
+        stage.machine(node).restore_disk(copies[node])
     await stage.running(third)
     await stage.wait_until(lambda: stage.leader_of("orders") is None, "the partition has no leader")
     await stage.running(old)
-    await stage.wait_until(lambda: stage.leader_of("orders") is not None, "the wait has ended")
+    await stage.sleep(2_000)
     return absent
 
 
+async def _eligible_replica_is_late(stage: Stage, *, third_has_more: bool) -> None:
+    await stage.running(await _outage_of_three(stage, third_has_more=third_has_more))
+
+
 async def _is_elected(stage: Stage) -> None:
-    await stage.running(await _outage_of_three(stage, third_has_more=False))
+    """With `min.insync.replicas=1`, only the last replica to fail is eligible, and it waits for nobody."""
+    old, intact = stage.others(stage.controller())[:2]
+    await stage.create_topic("orders", [old, intact], min_insync_replicas=1)
+    writer = await stage.writer()
+    await stage.send(writer, "orders", 3)
+    copy = stage.machine(old).copy_disk()
+    await stage.send(writer, "orders", 3)
+    await stage.sleep(400)
+    stage.crash(intact)
+    await stage.wait_until(lambda: intact not in stage.in_sync("orders"), "the intact replica is not eligible")
+    stage.excuse_leaders("orders")
+    stage.crash(old)
+    stage.machine(old).restore_disk(copy)
+    await stage.wait_until(lambda: stage.leader_of("orders") is None, "the partition has no leader")
+    await stage.running(old)
+    await stage.wait_until(lambda: stage.leader_of("orders") == old, "the old copy leads")
+    await stage.running(intact)
     await stage.sleep(2_000)
-
-
-async def _third_replica_has_more(stage: Stage) -> None:
-    await _outage_of_three(stage, third_has_more=True)
 
 
 async def _voter_returns(stage: Stage) -> None:
@@ -154,33 +169,33 @@ SCENARIOS: Final = (
     ),
     Scenario(
         name="old-copy-outlasts-the-wait",
-        title="An old copy is elected although it can commit nothing alone, because the intact replica is late",
+        title="An old copy is elected beside a replica that was out of sync, because the intact replica is late",
         source=_SOURCE,
-        safeguard="the wait for an absent replica ends only when enough others are present to commit records",
-        ablation="wait-ends-with-min-isr",
+        safeguard="the wait for an absent replica ends only if two others were in sync until the end",
+        ablation="absent-replica-is-awaited",
         expected=_LOSS,
-        play=_returns_first,
-        options=StageOptions(settings={**_NO_CHECKPOINTS.settings, "broker.torn_log_wait_ms": 300}),
+        play=partial(_eligible_replica_is_late, third_has_more=False),
+        options=_WAITS_BRIEFLY,
     ),
     Scenario(
         name="old-copy-beside-third-replica",
-        title="The intact eligible replica stays away, and an old copy erases the records of one that is not eligible",
+        title="Both eligible replicas are old copies, and erase the records of one that is not eligible",
         source=_SOURCE,
         safeguard="a replica whose log continues the best eligible one is elected in its place",
         ablation="longer-log-leads",
         expected=_LOSS,
-        play=_third_replica_has_more,
-        options=StageOptions(brokers=5, settings={**_NO_CHECKPOINTS.settings, "broker.torn_log_wait_ms": 300}),
+        play=partial(_eligible_replica_is_late, third_has_more=True),
+        options=_WAITS_BRIEFLY,
     ),
     Scenario(
         name="old-copy-is-elected",
-        title="An old copy leads after the wait, and the intact replica truncates committed records when it returns",
+        title="An old copy leads, and the intact replica truncates committed records when it returns",
         source=_SOURCE,
         safeguard="a follower refuses to truncate below its high watermark unless an election was unclean",
         ablation="truncation-refused",
         expected=frozenset({"lost-write"}),
         play=_is_elected,
-        options=_WAITS_BRIEFLY,
+        options=_MANY_CHECKPOINTS,
     ),
     Scenario(
         name="old-copy-keeps-leading",
@@ -190,7 +205,7 @@ SCENARIOS: Final = (
         ablation="refusal-deposes-leader",
         expected=frozenset({"no-convergence"}),
         play=_is_elected,
-        options=_WAITS_BRIEFLY,
+        options=_MANY_CHECKPOINTS,
     ),
     Scenario(
         name="old-copy-of-voter",

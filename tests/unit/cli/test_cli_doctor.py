@@ -538,6 +538,13 @@ def test_transactions_that_hang_are_named_with_what_they_wait_for(network: FakeN
     assert bad(checks(exit_code=0), "warning") == {("transactions", "")}
 
 
+def test_an_offline_partition_names_the_broker_that_it_waits_for(network: FakeNetwork) -> None:
+    lost = topic((), leader=None, name="lost")
+    waiting = replace(lost.partitions[0], eligible_leader_replicas=(0, 1), offline_replicas=(1, 2))
+    network.answer = replace(network.answer, topics=(replace(lost, partitions=(waiting,)),))
+    assert "waits for broker 1: the running replicas may lack" in checks(exit_code=1)["partitions-offline", ""]["found"]
+
+
 def test_partitions_are_told_apart_by_what_they_lack(network: FakeNetwork) -> None:
     network.answer = replace(
         network.answer,

@@ -82,17 +82,15 @@ def test_a_replica_that_is_not_eligible_leads_only_if_it_continues_the_log(down,
     assert down.part().leader_id in leaders
 
 
-@pytest.mark.parametrize("returns", [False, True])
-def test_every_replica_is_awaited_if_all_eligible_logs_are_torn(down, returns):
+@pytest.mark.parametrize(("end_offset", "leader_id"), [(9, 2), (1, 0)])
+def test_every_replica_is_awaited_if_all_eligible_logs_are_torn(down, end_offset, leader_id):
     comes_back(down, 0, 2, is_torn=True)
     comes_back(down, 1, 1, is_torn=True)
+    down.now_ms += 100 * WAIT_MS
+    report(down, 0, 2, is_torn=True)
     assert down.part().leader_id is None
-    if returns:
-        comes_back(down, 2, 9)
-    else:
-        down.now_ms += WAIT_MS
-        report(down, 0, 2, is_torn=True)
-    assert down.part().leader_id == (2 if returns else 0)
+    comes_back(down, 2, end_offset, is_torn=True)
+    assert down.part().leader_id == leader_id
 
 
 def test_one_torn_log_delays_no_election(down):
@@ -109,22 +107,80 @@ def test_an_active_replica_is_awaited(down):
     assert down.part().leader_id is None
 
 
-@pytest.mark.fails_without("contradicted-log-waits")
-@pytest.mark.parametrize(
-    ("third", "leader_id"),
-    [
-        ({"end_offset": 3}, 0),
-        ({"end_offset": 9}, 2),
-        ({"end_offset": 9, "high_watermark": 6, "epochs": ((0, 0), (1, 4))}, None),
-        ({"end_offset": 5, "epochs": ((0, 0), (1, 4))}, None),
-    ],
-)
-def test_the_wait_does_not_end_for_a_log_that_is_shown_to_lack_records(down, third, leader_id):
-    comes_back(down, 2, **third)
+@pytest.mark.parametrize("third_end_offset", [3, 5, 9])
+def test_a_replica_that_was_out_of_sync_does_not_replace_an_eligible_one(down, third_end_offset):
+    comes_back(down, 2, third_end_offset)
     comes_back(down, 0, 5)
-    down.now_ms += WAIT_MS
+    down.now_ms += 100 * WAIT_MS
     report(down, 0, 5)
-    assert down.part().leader_id == leader_id
+    assert down.part().leader_id is None
+    assert down.do(ElectLeaders(partitions=(("t", 0),), unclean=True))[0].leader_id in (0, 2)
+
+
+@pytest.mark.fails_without("contradicted-log-waits")
+def test_a_log_that_is_shown_to_lack_committed_records_never_leads(down):
+    comes_back(down, 2, 9, ((0, 0), (1, 4)), high_watermark=6)
+    comes_back(down, 0, 5)
+    comes_back(down, 1, 5)
+    down.now_ms += 100 * WAIT_MS
+    report(down, 0, 5)
+    assert down.part().leader_id is None
+
+
+def after_power_loss() -> Bench:
+    """The controller is new too, and finds all three replicas in sync."""
+    return Bench(image=cluster().image, torn_log_wait_ms=WAIT_MS)
+
+
+def leader_without_broker_1(bench, first, second):
+    """Broker 2 leaves the ISR first, so that 0 and 1 are eligible."""
+    for broker_id in (2, 0, 1):
+        bench.crash(broker_id)
+    bench.register(2, incarnation=b"b", directory=first.pop("directory", None))
+    bench.register(0, incarnation=b"b")
+    assert set(bench.part().eligible_leader_replicas) == {0, 1}
+    for _ in range(2):
+        assert bench.part().leader_id is None
+        report(bench, 2, **first)
+        report(bench, 0, **second)
+        bench.now_ms += WAIT_MS
+    return bench.part().leader_id
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "leader_id"),
+    [
+        ({"end_offset": 5}, {"end_offset": 5}, 0),
+        ({"end_offset": 5}, {"end_offset": 3, "is_torn": True}, 2),
+        ({"end_offset": 5, "is_torn": True}, {"end_offset": 5, "is_torn": True}, None),
+        ({"end_offset": 0, "epochs": (), "directory": b"new"}, {"end_offset": 5}, None),
+        ({"end_offset": 5, "epochs": ((0, 0), (1, 4))}, {"end_offset": 5}, None),
+    ],
+    ids=["intact", "one-torn", "both-torn", "new-disk", "later-leader"],
+)
+def test_two_replicas_that_were_in_sync_at_a_power_loss_do_without_the_third(first, second, leader_id):
+    assert leader_without_broker_1(after_power_loss(), dict(first), second) == leader_id
+
+
+def test_they_do_not_if_a_process_has_survived_and_may_have_committed_more():
+    bench = after_power_loss()
+    bench.beat(0)
+    assert leader_without_broker_1(bench, {"end_offset": 5}, {"end_offset": 5}) is None
+
+
+def test_they_do_not_in_a_later_outage():
+    bench = after_power_loss()
+    assert leader_without_broker_1(bench, {"end_offset": 5}, {"end_offset": 5}) == 0
+    bench.restart(1)
+    bench.alter((0, 1))
+    bench.crash(0)
+    bench.crash(1)
+    bench.register(0, incarnation=b"c")
+    for _ in range(2):
+        report(bench, 2, 5)
+        report(bench, 0, 5)
+        bench.now_ms += WAIT_MS
+    assert bench.part().leader_id is None
 
 
 def test_a_replica_that_could_commit_nothing_alone_waits_for_the_intact_one(down):

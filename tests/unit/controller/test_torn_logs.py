@@ -70,12 +70,13 @@ def test_a_longer_log_is_awaited_after_its_broker_fails_again(waiting):
 
 @pytest.fixture
 def with_third():
-    """Broker 0 waits for the eligible broker 1, and could commit with broker 2, whose log is shorter."""
+    """The eligible brokers 0 and 1 have reported torn logs, and broker 2 is running but has not reported."""
     bench = Bench(3, torn_log_wait_ms=WAIT_MS)
     bench.topic(assignments=((0, 1, 2), (0, 1, 2)))
     for broker_id in (2, 0, 1):
         bench.crash(broker_id)
-    return_torn(bench, 2, 3)
+    bench.restart(2)
+    return_torn(bench, 1, 3)
     return_torn(bench, 0, 5)
     return bench
 
@@ -90,11 +91,11 @@ def test_the_wait_is_limited(with_third):
 
 
 def test_time_with_a_leader_does_not_count_as_waiting(with_third):
-    with_third.restart(1)
+    with_third.beat(1)
     with_third.now_ms += WAIT_MS
     report(with_third, 0, 5)
     with_third.crash(1)
-    report(with_third, 2, 3)
+    return_torn(with_third, 1, 3, incarnation=b"c")
     report(with_third, 0, 5)
     assert with_third.part().leader_id is None
     with_third.now_ms += WAIT_MS
@@ -105,7 +106,9 @@ def test_time_with_a_leader_does_not_count_as_waiting(with_third):
 def test_a_new_process_waits_anew(with_third):
     with_third.crash(0)
     with_third.now_ms += WAIT_MS
-    report(with_third, 2, 3)
+    report(with_third, 1, 3)
+    with_third.crash(1)
+    return_torn(with_third, 1, 3, incarnation=b"c")
     return_torn(with_third, 0, 5, incarnation=b"c")
     assert with_third.part().leader_id is None
     with_third.now_ms += WAIT_MS
