@@ -13,7 +13,7 @@ SETTINGS = {"data.checkpoint_interval_ms": 600_000, "broker.leader_rebalance_int
 
 
 def run(play, replicas: list[int], **settings) -> None:
-    world = World(1, WorldOptions(brokers=3, settings=SETTINGS | settings))
+    world = World(1, WorldOptions(brokers=3, restart_delay_ms=600_000, settings=SETTINGS | settings))
 
     async def main():
         await world.start()

@@ -27,7 +27,9 @@ async def record_count(client) -> int:
 
 @pytest.mark.parametrize("destroyed", range(3))
 def test_a_power_loss_that_destroys_a_machine_needs_no_operator(destroyed):
-    world = World(destroyed, WorldOptions(brokers=3, settings={"broker.torn_log_wait_ms": WAIT_MS}))
+    world = World(
+        destroyed, WorldOptions(brokers=3, restart_delay_ms=600_000, settings={"broker.torn_log_wait_ms": WAIT_MS})
+    )
 
     async def main():
         await world.start()
@@ -46,7 +48,7 @@ def test_a_power_loss_that_destroys_a_machine_needs_no_operator(destroyed):
 
 
 def test_an_old_copy_beside_a_replica_that_was_out_of_sync_waits_for_the_intact_one():
-    world = World(1, WorldOptions(brokers=3, settings={"broker.torn_log_wait_ms": WAIT_MS}))
+    world = World(1, WorldOptions(brokers=3, restart_delay_ms=600_000, settings={"broker.torn_log_wait_ms": WAIT_MS}))
     old, intact, behind = world.nodes.values()
 
     async def main():

@@ -102,7 +102,9 @@ class Bank:
 
 
 def run(play, keeps_epoch: bool, credits_config: dict[str, str] | None = None) -> None:
-    world = World(1, WorldOptions(brokers=3, serves_kafka=True, settings={"transactions.partitions": 1}))
+    world = World(
+        1, WorldOptions(brokers=3, restart_delay_ms=600_000, serves_kafka=True, settings={"transactions.partitions": 1})
+    )
 
     async def main():
         await world.start()
