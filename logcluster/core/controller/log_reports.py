@@ -172,7 +172,8 @@ class LogReports:
                 is_decided = not are_all_torn or awaited <= {*logs, *active, *self._returning}
             else:
                 complete = [entries[one] for one in {*eligible, *self._in_sync_at_outage(partition)} & active & {*logs}]
-                # ablation absent-replica-is-awaited: True
+                # ablation absent-replica-is-awaited, fsync-before-ack: True
+                # ablation middle-corruption-quarantine, unclean-restart-detection: True
                 has_witnesses = len(complete) >= WITNESSES_MIN and not all(entry.is_torn for entry in complete)
                 is_decided = has_witnesses and not _lacks_later_records(partition, logs[best], logs)
             if is_decided:

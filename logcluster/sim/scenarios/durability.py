@@ -39,8 +39,9 @@ async def _one_power_failure(stage: Stage) -> None:
     stage.isolate(last)
     stage.join(failing, away)
     await stage.running(failing)
-    await stage.wait_until(lambda: stage.leader_of("orders") in (failing, away), "one of the two is the leader")
-    await stage.send(await stage.writer("again"), "orders")
+    await stage.sleep(8_000)
+    if stage.leader_of("orders") in (failing, away):  # otherwise they wait for the node with all records
+        await stage.send(await stage.writer("again"), "orders")
 
 
 async def _sync_fails(stage: Stage, *, path: str) -> None:
