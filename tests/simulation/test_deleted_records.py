@@ -50,6 +50,7 @@ def test_deleted_records_stay_deleted_after_a_power_loss(replicas):
     run(play, replicas)
 
 
+@pytest.mark.fails_without("deletion-is-replicated")
 def test_the_response_waits_for_a_slow_follower():
     async def play(world, client):
         world.nodes[1].pause()

@@ -307,6 +307,7 @@ class ReplicaManager:
     def note_trimmed(self, key: TopicIdPartition) -> None:
         """See `ReplicaUpkeep.note_trimmed`."""
         self._upkeep.note_trimmed(key)
+        self._upkeep.note_activity()  # the next checkpoint stores the new start
 
     def note_refusal(self, key: TopicIdPartition) -> None:
         """A replica refuses to follow its leader."""
@@ -337,6 +338,7 @@ class ReplicaManager:
         steps = [partial(self.sync_log_start, replica)]
         if self.image.feature_level >= DELETION_REPORTS_FEATURE_LEVEL:
             steps.append(partial(leadership.replicate_deletion, offset))
+        # ablation deletion-is-replicated: skip
         await together(*steps)
 
     async def sync_log_start(self, replica: Replica) -> None:
