@@ -19,7 +19,7 @@ from kafka.protocol.producer import (
     TxnOffsetCommitRequest,
 )
 
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import LogClusterError, MessageTooLarge
 from logcluster.record.compression import Compression
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.connection import ConnectionEnded, Refused
@@ -62,6 +62,12 @@ class TransactionalProducer:
     @property
     def _is_new_kind(self) -> bool:
         return self._cluster.version("EndTxn") >= WITH_NEXT_EPOCH
+
+    @property
+    def is_refused_as_too_large(self) -> bool:
+        """Whether such a refusal has stopped the instance."""
+        failure = None if self._producer is None else self._producer.failure
+        return isinstance(failure, Refused) and failure.error_code == MessageTooLarge.code
 
     async def start(self) -> None:
         """Take the transactional id over from whoever has it.

@@ -13,6 +13,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.sim.workload.kafka.actor import KafkaActor
 from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.options import KafkaTransferOptions
+from logcluster.sim.workload.kafka.producer import NotWritten
 from logcluster.sim.workload.kafka.transactions import TransactionalProducer
 from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.transacting import TransactionNote
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
     from logcluster.sim.world import World
 
 AMOUNT_MAX: Final = 100
+CARELESS_EVERY: Final = 11
+"""One in so many transactions ignores that a record was refused, and commits, as aiokafka does."""
+REFUSED_SIZE_BYTES: Final = 1_100_000
 
 
 class Written:
@@ -52,6 +56,7 @@ class KafkaTransferringActor(KafkaActor):
         self._topic = topic
         self._instance_count = 0
         self._sent_count = 0
+        self._transfer_count = 0
 
     def begin(self) -> None:
         self._voice = self.voice()
@@ -84,9 +89,13 @@ class KafkaTransferringActor(KafkaActor):
         commits = self.rng.random() >= self._options.abort_probability
         try:
             await self._move(producer, process, note, amounts)
+            self._transfer_count += 1
+            is_incomplete = not self._transfer_count % CARELESS_EVERY and await self._is_refused(producer, process)
             if commits:
                 note.asks_for_commit()
             await producer.end(commits=commits)
+            if commits and is_incomplete:
+                self.ledger.find("partial-transaction", f"{self.name} committed without a refused record", "history")
         except LogClusterError as error:
             self.ledger.count("kafka-transaction", type(error).__name__)
             if note.has_asked:
@@ -99,6 +108,15 @@ class KafkaTransferringActor(KafkaActor):
             await note.committed()
         else:
             note.taken_back()
+
+    async def _is_refused(self, producer: TransactionalProducer, process: Process) -> bool:
+        """Send a record that is too large. Returns whether the leader has said so."""
+        await producer.add([(self._topic, 0)])
+        try:
+            await producer.send_nowait(self._topic, 0, bytes(REFUSED_SIZE_BYTES), timestamp_ms=process.clock.now_ms())
+        except NotWritten:
+            return producer.is_refused_as_too_large
+        return False
 
     async def _move(
         self, producer: TransactionalProducer, process: Process, note: TransactionNote, amounts: dict[str, int]
