@@ -155,7 +155,7 @@ class AppendBatcher:
         if user and self._producers is not None and is_new and not header.is_transactional:
             numbers = producer_id, header.producer_epoch, header.base_sequence
             try:
-                self._producers.admit(user, producers, numbers, self._clock.monotonic_ms())
+                self._producers.admit(user, producers, numbers, self._clock.monotonic_ms(), self._clock.now_ms())
             except LogClusterError as error:
                 call.fail(batch, error)
                 return False

@@ -18,6 +18,8 @@ ENTRY_BYTES: Final = 400
 SWEEP_INTERVAL_MS: Final = 10_000
 IDLE_MS_MIN: Final = 15 * 60_000
 """Three times librdkafka's default delivery timeout. That of the Java and Python clients is two minutes."""
+RETRY_WINDOW_MS: Final = 60_000
+"""A full partition keeps a producer for this long. It covers a failover and a client's request timeout."""
 KEPT_COUNT: Final = 100
 """The latest producers of a partition never expire early because of other users."""
 REFUSALS_MAX: Final = 10_000
@@ -36,7 +38,7 @@ class ProducerBudget:
         self._refusals: OrderedDict[tuple[int, int, int], tuple[int, int]] = OrderedDict()
         """The refused sequence and when to forget it, by replica, producer ID and epoch."""
 
-    def admit(self, user: str, states: ProducerStates, batch: tuple[int, int, int], now_ms: int) -> None:
+    def admit(self, user: str, states: ProducerStates, batch: tuple[int, int, int], now_ms: int, wall_ms: int) -> None:
         """Count a producer that a partition does not know yet, or raise `Overloaded`.
 
         Args:
@@ -48,18 +50,21 @@ class ProducerBudget:
         # ablation refused-producer-order: False
         if now_ms < until_ms and sequence > refused_sequence:
             # An unknown producer may start at any sequence, so this batch would leave a gap.
-            raise Overloaded(f"the producer's previous batch was refused because of `{self._pool.limit}`")
+            raise Overloaded("the producer's previous batch was refused because there are too many producers")
         self._refusals.pop(key, None)
-        if states.is_full:
-            return
         try:
+            if states.is_full:
+                _check_eviction(states, now_ms, wall_ms)
+                return
             if self._pool.share_bytes < self._pool.bytes_max:  # without users, there is nobody to protect
                 self._pool.check(user, ENTRY_BYTES)
         except LimitExceeded as error:
             self._refusals[key] = sequence, now_ms + REFUSAL_MEMORY_MS
             if len(self._refusals) > REFUSALS_MAX:
                 self._refusals.popitem(last=False)
-            raise Overloaded(error.message, hint="reuse producers, or raise the setting") from None
+            raise Overloaded(
+                error.message, hint=error.hint if states.is_full else "reuse producers, or raise the setting"
+            ) from None
         self._account.add(user, ENTRY_BYTES)
 
     def sweep(self, states: ProducerStates, high_watermark: int, now_ms: int) -> None:
@@ -94,3 +99,16 @@ class ProducerBudget:
         longest_ms = 0 if self._oldest_ms is None else now_ms - self._oldest_ms
         self._idle_ms = {user: self._idle_ms.get(user, longest_ms) // 2 for user in short}
         self._oldest_ms = None
+
+
+def _check_eviction(states: ProducerStates, now_ms: int, wall_ms: int) -> None:
+    """Raise `LimitExceeded` if a new producer would evict one whose retry would then be stored twice."""
+    _, entry = states.next_evicted() or (None, None)
+    if entry is None or not entry.window or now_ms - entry.last_seen_ms >= RETRY_WINDOW_MS:
+        return
+    # A restart makes every producer seem active. Only its timestamps tell, until it writes again.
+    if entry.user is not None or wall_ms - entry.batches[-1].timestamp_ms < RETRY_WINDOW_MS:
+        raise LimitExceeded(
+            f"the partition has had {len(states)} producers within {RETRY_WINDOW_MS // 1000} s, and can track no more",
+            hint="reuse producers, or spread them over more partitions",
+        )

@@ -152,6 +152,10 @@ class ProducerStates:
         """Whether a new producer would evict another one."""
         return len(self._entries) >= self._producers_max
 
+    def next_evicted(self) -> tuple[int, ProducerEntry] | None:
+        """The ID and entry of the least recently used producer that has no open transaction."""
+        return next((item for item in self._entries.items() if not item[1].is_pinned), None)
+
     def get(self, producer_id: int) -> ProducerEntry | None:
         """What is known of this producer, or None."""
         return self._entries.get(producer_id)
@@ -306,12 +310,10 @@ class ProducerStates:
                 entry.user = sys.intern(user)
 
     def _evict(self) -> None:
-        for producer_id, entry in self._entries.items():
-            if not entry.is_pinned:
-                probe("producer.state.evicted")
-                del self._entries[producer_id]
-                self.evicted_count += 1
-                return
+        if (evicted := self.next_evicted()) is not None:
+            probe("producer.state.evicted")
+            del self._entries[evicted[0]]
+            self.evicted_count += 1
 
     def expire(self, now_ms: int, *, expiration_ms: int) -> int:
         """Forget producers that were not seen for `expiration_ms`; returns how many. `now_ms` as for `record`."""

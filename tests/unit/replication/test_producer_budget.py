@@ -6,7 +6,13 @@ from types import SimpleNamespace
 import pytest
 
 from logcluster.broker.replication.upkeep import ReplicaUpkeep
-from logcluster.core.replication.producer_budget import ENTRY_BYTES, IDLE_MS_MIN, KEPT_COUNT, ProducerBudget
+from logcluster.core.replication.producer_budget import (
+    ENTRY_BYTES,
+    IDLE_MS_MIN,
+    KEPT_COUNT,
+    RETRY_WINDOW_MS,
+    ProducerBudget,
+)
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import Overloaded
@@ -16,6 +22,8 @@ LATER_MS = 20 * IDLE_MS_MIN
 
 class Broker:
     """One partition, and a share of eight producers. A producer's ID is also the offset of its batch."""
+
+    started_ms = 0
 
     def __init__(self, *, has_users=True, producers_max=1_000):
         self.pool = Pool("producers", 16 * ENTRY_BYTES, has_shares=lambda: has_users)
@@ -33,7 +41,7 @@ class Broker:
         return [one for one, _ in self.states.entries()]
 
     def admit(self, sequence=0, epoch=0, now_ms=0):
-        self.budget.admit("ann", self.states, (99, epoch, sequence), now_ms)
+        self.budget.admit("ann", self.states, (99, epoch, sequence), now_ms, wall_ms=now_ms + self.started_ms)
 
 
 def test_the_size_of_an_entry_is_realistic():
@@ -88,6 +96,24 @@ def test_nobody_is_refused_without_users_or_if_the_state_does_not_grow(options):
     broker = Broker(**options)
     broker.write("ann", range(20))
     broker.sweep(0)
+    broker.admit(now_ms=RETRY_WINDOW_MS)
+
+
+@pytest.mark.parametrize("user", ["ann", None])
+def test_a_full_partition_refuses_a_new_producer_instead_of_forgetting_one_that_may_retry(user):
+    broker = Broker(has_users=False, producers_max=20)
+    broker.write(user, range(20))
+    with pytest.raises(Overloaded, match="20 producers within 60 s"):
+        broker.admit(now_ms=RETRY_WINDOW_MS - 1)
+    with pytest.raises(Overloaded, match="previous batch"):
+        broker.admit(sequence=1, now_ms=RETRY_WINDOW_MS)
+    broker.admit(now_ms=RETRY_WINDOW_MS)
+
+
+def test_producers_that_a_restart_has_loaded_do_not_keep_new_ones_out():
+    broker = Broker(has_users=False, producers_max=20)
+    broker.write(None, range(20))
+    broker.started_ms = RETRY_WINDOW_MS
     broker.admit()
 
 
