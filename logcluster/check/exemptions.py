@@ -9,7 +9,7 @@ from typing import Any, Final
 from logcluster.check.history import Event
 
 TOLERATED: Final = frozenset({"stale-list-offsets"})
-"""A leader that wakes from a pause may name the end it knew before it hears that another leads; so does Kafka's."""
+"""A leader that was cut off may name the end that it knew, in the moment before it notices that another may lead."""
 
 
 def without_topics(events: Iterable[Event], topics: Collection[str]) -> list[Event]:

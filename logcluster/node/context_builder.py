@@ -27,6 +27,7 @@ from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt.topics import TopicMap
 from logcluster.core.replication.producer_budget import ProducerBudget
+from logcluster.model.ids import TopicIdPartition
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
 from logcluster.node.component import Components
@@ -173,7 +174,7 @@ class ContextBuilder:
             shared_connections=shared_connections(environment.settings),
             produce=produce,
             fetch=self._fetch_handler(turns, access, pools),
-            offsets=OffsetRequests(broker.replicas, disk=disk, access=access),
+            offsets=OffsetRequests(broker.replicas, disk=disk, access=access, may_be_replaced=self._may_be_replaced),
             admin=admin,
             forwarder=self._forwarder(produce),
             add_to_transaction=link,
@@ -225,6 +226,12 @@ class ContextBuilder:
             buffers=pools["connection_buffers"],
             may_be_fenced=broker.lifecycle.may_be_fenced,
         )
+
+    def _may_be_replaced(self, partition: TopicIdPartition) -> bool:
+        """Silence alone is no sign, because reads continue while there is no controller at all."""
+        lifecycle, session_timeout_ms = self._broker.lifecycle, self._environment.config.broker.session_timeout_ms
+        was_paused = lifecycle.is_out_of_contact() and lifecycle.pauses.allowance_ms() >= session_timeout_ms
+        return was_paused or self._broker.isolation.may_be_replaced(partition)
 
     def _admin_requests(self, hosted: HostedReplicas, access: Access) -> AdminRequests:
         requests = AdminRequests(

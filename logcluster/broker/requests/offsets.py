@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from enum import Enum, auto
 from typing import NamedTuple
 
+from logcluster.broker.replication.isolation import refuse_idle_reader
+from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.reads import (
     find_by_timestamp,
     find_max_timestamp,
@@ -14,6 +17,7 @@ from logcluster.broker.requests.partitions import NamesPartition, PartitionFinde
 from logcluster.model.caller import Caller
 from logcluster.model.epochs import EpochEnd
 from logcluster.model.errors import OffsetNotAvailable
+from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.disk import DiskExecutor
 
 
@@ -45,9 +49,21 @@ class FoundOffset(NamedTuple):
 
 
 class OffsetRequests:
-    """Looks up offsets in the partitions that this broker leads."""
+    """Looks up offsets in the partitions that this broker leads.
 
-    def __init__(self, partitions: PartitionFinder, *, disk: DiskExecutor, access: Access) -> None:
+    Args:
+        may_be_replaced: whether there are signs that another broker has taken over a partition.
+    """
+
+    def __init__(
+        self,
+        partitions: PartitionFinder,
+        *,
+        disk: DiskExecutor,
+        access: Access,
+        may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False,
+    ) -> None:
+        self._may_be_replaced = may_be_replaced
         self._partitions = partitions
         self._disk = disk
         self._access = access
@@ -88,9 +104,7 @@ class OffsetRequests:
                 return FoundOffset(remote.end_offset - 1, None, remote.last_leader_epoch)
             offset = remote.end_offset
         elif wanted is Position.LATEST:
-            offset = leadership.state.latest_offset()
-            if is_committed_only:
-                offset = partition.replica.last_stable_offset
+            offset = self._latest(leadership, is_committed_only=is_committed_only)
         else:
             end_offset = partition.replica.last_stable_offset if is_committed_only else partition.high_watermark
             if wanted is Position.MAX_TIMESTAMP:
@@ -106,6 +120,12 @@ class OffsetRequests:
             return FoundOffset(offset, timestamp_ms)  # the epoch history covers only the local log
         epoch = log.leader_epochs.epoch_at(offset)
         return FoundOffset(offset, timestamp_ms, leadership.leader_epoch if epoch is None else epoch)
+
+    def _latest(self, leadership: Leadership, *, is_committed_only: bool) -> int:
+        if self._may_be_replaced(leadership.replica.topic_id_partition):
+            refuse_idle_reader(leadership)  # a reader that stops at this end would miss acknowledged records
+        offset = leadership.state.latest_offset()
+        return leadership.replica.last_stable_offset if is_committed_only else offset
 
     def end_of_epoch(
         self, caller: Caller, item: NamesPartition, epoch: int, *, leader_epoch: int | None = None
