@@ -233,8 +233,8 @@ async def purge(
     Without a prompt, name an AMQP or SQS queue by its group, such as `sqs.orders`, and name an AMQP dead-letter queue
     with --topic.
 
-    The records leave the log of a dead-letter topic only as far as the groups that read it, and that you may describe,
-    have processed them. A later purge deletes the rest.
+    The records leave the log of a dead-letter topic only as far as the groups that read it have processed them, and
+    only if you may describe all groups. A later purge deletes the rest.
     """
     async with open_client(settings) as client:
         chosen = await _filters(client, where)

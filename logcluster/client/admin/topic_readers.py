@@ -6,6 +6,7 @@ from collections.abc import Collection
 
 from logcluster.client.admin.cluster import Admin
 from logcluster.model.errors import GroupIdNotFound, LogClusterError, QueueNotFound
+from logcluster.model.rights import AclOperation, ResourceType
 
 
 async def queued_topics(admin: Admin, group: str, *, allow_partial: bool = False) -> set[str]:
@@ -32,6 +33,8 @@ async def first_unread(admin: Admin, topic: str, partition_count: int) -> dict[i
     """By partition, the first offset that some group has yet to process. It is 0 where that cannot be told."""
     unread: list[tuple[int, int]] = []
     try:
+        if not (await admin.check_acl(AclOperation.DESCRIBE, ResourceType.GROUP, "*")).is_allowed:
+            return dict.fromkeys(range(partition_count), 0)  # a group may be hidden from the caller
         for group in sorted((await groups_reading(admin, [topic]))[topic]):
             if topic not in await queued_topics(admin, group):
                 committed = await admin.groups.offsets(group)

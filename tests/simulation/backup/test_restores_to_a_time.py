@@ -170,7 +170,7 @@ def test_a_damaged_earlier_backup_is_not_needed(scene, monkeypatch):
     play(target)
 
 
-def test_a_restore_names_the_queues_that_unacknowledged_messages_overfill():
+def test_a_restore_parks_the_unacknowledged_messages_that_overfill_a_queue():
     store = MemoryStore()
 
     async def source(_world, client):
@@ -186,9 +186,10 @@ def test_a_restore_names_the_queues_that_unacknowledged_messages_overfill():
             await create_backup(client, store)
 
     async def target(_world, client):
-        result = await restore_backup(client, store)
+        await restore_backup(client, store)
         assert await take(client, "amqp.short") == [b"ready"]
-        assert ": amqp.short-0 (1);" in str(result.warnings)
+        assert [letter.record.value async for letter in client.dead_letters.read("amqp.short")] == [b"held"]
+        assert [one.group for one in await client.dead_letters.groups()] == ["amqp.short"]
         await restore_backup(client, store, topics={"amqp.short": "saved"})
         assert await values_of(client, "saved") == [b"held", b"ready"]
 

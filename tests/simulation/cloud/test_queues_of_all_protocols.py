@@ -193,7 +193,10 @@ async def test_a_purge_keeps_the_records_that_other_groups_have_yet_to_process(c
     await client.admin.queues.decide("fast", "jobs", 0, 0, 1, 2, decision="dead-letter")
     await asyncio.sleep(2)
     await client.admin.queues.decide("slow", "slow", 0, 0, decision="drop")
-    assert (await client.dead_letters.purge("fast")).count == 3
+    with mock.patch.object(client.admin, "check_acl", mock.AsyncMock(return_value=mock.Mock(is_allowed=False))):
+        assert (await client.dead_letters.purge("fast")).count == 3
+    assert await client.admin.list_offsets("slow", "earliest") == [0], "a reader may be hidden from the caller"
+    await client.dead_letters.purge("fast")
     assert await client.admin.list_offsets("slow", "earliest") == [1]
 
     await client.admin.queues.purge("slow")
