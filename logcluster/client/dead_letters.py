@@ -189,6 +189,7 @@ class DeadLetters:
 
         The dead letters of an AMQP or SQS queue are copied to that queue only, and then removed from their dead-letter
         queue. If the call is interrupted in between and not repeated within five minutes, up to 500 arrive twice.
+        The parked messages of a delayed-message exchange are published to it again, at least once.
 
         Args:
             group: The consumer group or queue group. A dead-letter queue's own group selects those of all its sources.
@@ -265,8 +266,8 @@ class DeadLetters:
         """Discard undecided dead letters.
 
         Settled dead letters at the start of each partition are also deleted from the log, as far as the groups that
-        read the dead-letter topic, and that the caller may describe, have processed them. A later purge deletes the
-        rest. Other records are never deleted.
+        read the dead-letter topic have processed them, and only if the caller may describe all groups. A later purge
+        deletes the rest. Other records are never deleted.
 
         The messages of an AMQP queue are discarded only if `topic` names it or `select` chooses them, because a work
         queue can be behind a dead-letter exchange too.

@@ -170,7 +170,13 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
         self._wait(self._target.change_policies(policies, delete=delete))
 
     def publish(
-        self, exchange: str, routing_key: str, body: bytes, *, properties: Table | None = None, virtual_host: str = "/"
+        self,
+        exchange: str,
+        routing_key: str,
+        body: bytes,
+        *,
+        properties: Table | bytes | None = None,
+        virtual_host: str = "/",
     ) -> bool:
         """Publish one message, wait until it is stored, and return whether it has reached a queue.
 
@@ -180,7 +186,8 @@ class BlockingRoutingAdmin(Blocking, of=_RoutingAdmin):
             exchange: The exchange, or an empty string for the default one.
             routing_key: The routing key.
             body: The body.
-            properties: AMQP's properties by name, such as `content_type` and `headers`.
+            properties: AMQP's properties by name, such as `content_type` and `headers`, or encoded as in a content
+                header.
             virtual_host: The virtual host of the exchange.
 
         Raises:

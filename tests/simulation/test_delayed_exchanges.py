@@ -234,3 +234,16 @@ async def test_only_an_unconditional_deletion_deletes_waiting_messages(scene):
         await routing.delete_exchange("later", if_unused=True)
     await bind(ann, "q")
     assert await sizes(scene, after_ms=4_000) == [1]
+
+
+@with_pools()
+async def test_a_user_redrives_a_parked_message_through_its_exchange(scene):
+    ann = await start(scene)
+    assert await ann.is_stored("unbound", 3, "later", headers={"x-delay": 100, "BCC": ["blind"]}, user_id="ann")
+    assert await sizes(scene, after_ms=3_000) == []
+    receipt = await scene.root.dead_letters.redrive(TOPIC)
+    assert (receipt.count, list(receipt.left)) == (0, ["exchange 'later' still has no route for the message"])
+    await bind(await scene.connect("bob"), "q", "blind")
+    assert (await scene.root.dead_letters.redrive(TOPIC)).count == 1
+    assert await sizes(scene, after_ms=10) == [3]
+    assert [letter async for letter in scene.root.dead_letters.read(TOPIC)] == []

@@ -268,7 +268,13 @@ class RoutingAdmin:
             await self._ask("ChangePolicies", request)
 
     async def publish(
-        self, exchange: str, routing_key: str, body: bytes, *, properties: Table | None = None, virtual_host: str = "/"
+        self,
+        exchange: str,
+        routing_key: str,
+        body: bytes,
+        *,
+        properties: Table | bytes | None = None,
+        virtual_host: str = "/",
     ) -> bool:
         """Publish one message, wait until it is stored, and return whether it has reached a queue.
 
@@ -278,7 +284,8 @@ class RoutingAdmin:
             exchange: The exchange, or an empty string for the default one.
             routing_key: The routing key.
             body: The body.
-            properties: AMQP's properties by name, such as `content_type` and `headers`.
+            properties: AMQP's properties by name, such as `content_type` and `headers`, or encoded as in a content
+                header.
             virtual_host: The virtual host of the exchange.
 
         Raises:
@@ -286,7 +293,7 @@ class RoutingAdmin:
             QueueFull: A length limit has refused the message.
         """
         with _checking_text():
-            encoded = encode_properties(properties or {})
+            encoded = properties if isinstance(properties, bytes) else encode_properties(properties or {})
             message = pb.RoutedMessage(exchange=exchange, routing_key=routing_key, properties=encoded, body=body)
             request = pb.PublishMessageRequest(virtual_host=virtual_host, message=message)
         response = await self._calls.ask_once(lambda stubs: stubs.routing.PublishMessage, request)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.records import RecordsLost
-from logcluster.client.redrive import held
+from logcluster.client.redrive import delayed, held
 from logcluster.client.redrive.destinations import Destinations
 from logcluster.client.redrive.letter_queues import LetterQueue
 from logcluster.client.redrive.targets import RedriveTargets
@@ -26,6 +26,7 @@ from logcluster.model.errors import (
     QueueNotFound,
     TransactionAborted,
 )
+from logcluster.model.routing.holding import is_holding_topic
 from logcluster.record.dead_letters import (
     SETTLED_HEADER,
     redriven_headers,
@@ -42,6 +43,7 @@ ATTEMPTS_MAX: Final = 10
 """Of a transaction that is aborted for reasons that pass."""
 PAUSE_MS: Final = 500
 IN_FLIGHT: Final = "a consumer of the dead-letter queue holds the message"
+NO_EXCHANGE: Final = "the delayed-message exchange no longer exists; name a destination with `--to`"
 
 Settled = Literal["redriven", "purged"]
 OnProgress = Callable[[DeadLetterReceipt], object]
@@ -79,7 +81,12 @@ class DeadLetterJob:
 
     @property
     def writes_copies(self) -> bool:
-        return self.how == "redriven" and not self.only_group
+        return self.how == "redriven" and not (self.only_group or self._publishes)
+
+    @property
+    def _publishes(self) -> bool:
+        """Whether the letters are delayed messages that return to their exchange."""
+        return self.how == "redriven" and self.to is None and is_holding_topic(self.receipt.group)
 
     def limit(self, selection: DeadLetterSelection | None, should_stop: Callable[[], bool] | None) -> None:
         self.selection = selection or self.selection
@@ -129,7 +136,8 @@ class DeadLetterJob:
         """
         began_ms = self._clock.monotonic_ms()
         group = self.receipt.group if self.only_group else None
-        refused = await self._destinations.without_room(batch, group) if self.how == "redriven" else {}
+        has_destination = self.how == "redriven" and not self._publishes
+        refused = await self._destinations.without_room(batch, group) if has_destination else {}
         for why in refused.values():
             self.leave(why)
         if not (batch := [letter for index, letter in enumerate(batch) if index not in refused]):
@@ -188,13 +196,28 @@ class DeadLetterJob:
             await _try_marking(producer, batch[0])
             self._can_mark = True
         failure = None
-        if self.only_group:
+        if self.only_group or self._publishes:
             # Before the marks are written: an interruption in between repeats records, and loses none.
-            batch, failure = await self._requeue(batch)
+            batch, failure = await (self._publish(batch) if self._publishes else self._requeue(batch))
         if batch:
             await self._commit(producer, batch)
         if failure is not None:
             raise failure
+
+    async def _publish(self, batch: Sequence[DeadLetter]) -> tuple[Sequence[DeadLetter], LogClusterError | None]:
+        """Publish delayed messages to their exchange, in order. Returns as `_requeue`."""
+        routing, published = self._admin.routing, []
+        exchange = await delayed.exchange_of(routing, self.receipt.group)
+        for letter in batch:
+            try:
+                obstacle = await delayed.publish_again(routing, exchange, letter) if exchange else NO_EXCHANGE
+            except LogClusterError as error:
+                return published, error
+            if obstacle is None:
+                published.append(letter)
+            else:
+                self.leave(obstacle)
+        return published, None
 
     async def _requeue(self, batch: Sequence[DeadLetter]) -> tuple[Sequence[DeadLetter], LogClusterError | None]:
         """Put the originals back into the group's queue, up to the first error.

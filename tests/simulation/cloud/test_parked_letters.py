@@ -1,6 +1,7 @@
 """A message whose dead letter has nowhere else to go is parked in `dlq.GROUP`, and can be redriven from there."""
 
 import asyncio
+from unittest import mock
 
 import pytest
 from support.sim.cloud_queues import CloudCluster
@@ -62,6 +63,23 @@ def test_a_letter_without_a_route_is_parked_and_returns_as_it_was_published(caus
         (message,) = await routing.get("jobs", count=9)
         assert (message.exchange, message.routing_key, message.body) == ("amq.topic", "eu.order", b"job")
         assert message.properties["correlation_id"] == "c-1"
+
+    play(script)
+
+
+def test_a_parked_letter_stays_if_its_copy_would_lose_its_routing_key():
+    async def check_acl(_operation, _kind, name):
+        return mock.Mock(is_allowed=name != "amqp.amq.direct")
+
+    async def script(_cluster, client):
+        await declare(client, jobs=TO_DEAD)
+        await client.admin.routing.bind(Binding(source="amq.direct", destination="jobs", routing_key="k"))
+        await client.admin.routing.publish("amq.direct", "k", b"routed")
+        await client.admin.routing.get("jobs", outcome="reject")
+        await reject(client, "jobs", b"direct")
+        client.admin.check_acl = check_acl
+        assert (await client.dead_letters.redrive("amqp.jobs")).count == 1
+        assert await letters(client, "amqp.jobs") == [("dlq.amqp.jobs", b"routed")]
 
     play(script)
 
