@@ -46,6 +46,7 @@ def test_the_start_holds_although_the_member_never_commits():
     play(script)
 
 
+@pytest.mark.fails_without("added-partition-start")
 @pytest.mark.parametrize("is_running", [False, True])
 def test_a_group_reads_an_added_partition_from_its_first_record(is_running):
     async def script(client):

@@ -371,6 +371,23 @@ async def test_a_subscription_starts_at_an_offset_a_time_or_the_end(scene):
 
 
 @scenario
+async def test_records_that_were_deleted_unread_are_skipped_only_on_request(scene):
+    await scene.create(*numbers(5))
+    member = await scene.member()
+    assert await read(member, 2) == numbers(2)
+    await member.ask("close")
+    await scene.python.admin.delete_records({(scene.name, 0): 3})
+
+    async def read_on():
+        await read(await scene.member(), 1)
+
+    error = await error_of(read_on())
+    assert (error["name"], error["retriable"]) == ("OffsetOutOfRange", False)
+    assert await scene.committed() == 1
+    assert await read(await scene.member(skip_deleted=True), 2) == [b"3", b"4"]
+
+
+@scenario
 async def test_only_acknowledged_records_are_committed(scene):
     await scene.create(*numbers(10))
     member = await scene.member()

@@ -81,6 +81,7 @@ def follow_topics(draft: Draft, topics: Topics) -> None:
             continue
         old_count = before[name].partitions if name in before and before[name].topic_id == topic_id else 0
         may_read = name in with_offsets or bool(group.classic_members) or topic_id in group.value.topics
+        # ablation added-partition-start: False
         if old_count < count and may_read and not topics.is_copy(topic_id):
             for index in range(old_count, count):
                 if (partition := TopicIdPartition(topic_id, index)) not in group.offsets:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 EVENTS: Final = "app-events"
 RESULTS: Final = "app-results"
 READERS: Final = "app-readers"
+LATE_READERS: Final = "app-late-readers"
 WORKERS: Final = "app-workers"
 STREAM_PIPELINE: Final = "app-stream-pipeline"
 QUEUE_PIPELINE: Final = "app-queue-pipeline"
@@ -61,6 +62,8 @@ class Book:
         acknowledged: when each group first acknowledged a record, or tried to finish it.
         committed: when each committed offset of `READERS` was first seen.
         closed: by partition, the offset that subscriptions of `READERS` have committed by closing.
+        partitions_requested: the highest partition count that has been requested for `EVENTS`.
+        late_starts: by partition, an offset from which `LATE_READERS` must receive every record.
         finished: when a worker learned that a job of a group is finished.
         hidden: until when no further delivery may follow a job's delivery with this count.
     """
@@ -77,6 +80,8 @@ class Book:
     acknowledged: defaultdict[str, dict[Place, float]] = field(default_factory=lambda: defaultdict(dict))
     committed: dict[Place, float] = field(default_factory=dict)
     closed: dict[int, int] = field(default_factory=dict)
+    partitions_requested: int = 0
+    late_starts: dict[int, int] = field(default_factory=dict)
     finished: dict[tuple[str, Place], float] = field(default_factory=dict)
     hidden: dict[tuple[str, Place, int], float] = field(default_factory=dict)
 
@@ -89,6 +94,8 @@ class Book:
             for place in self.log:
                 if group in {STREAM_PIPELINE, QUEUE_PIPELINE}:
                     yield from (f"{name} is missing" for name in outputs_of(group, place) if name not in self.results)
+                elif group == LATE_READERS and place.offset < self.late_starts.get(place.partition, math.inf):
+                    continue
                 elif place not in self.acknowledged[group]:
                     yield f"{group} has not processed {place}"
                 elif group == READERS and committed.get(place.partition, 0) <= place.offset:

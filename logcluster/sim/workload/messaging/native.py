@@ -7,7 +7,7 @@ from typing import Final
 from logcluster.client.client import Client
 from logcluster.sim.process import Process
 from logcluster.sim.workload.messaging.actor import BookActor
-from logcluster.sim.workload.messaging.book import EVENTS, READERS, RESULTS, Place
+from logcluster.sim.workload.messaging.book import EVENTS, LATE_READERS, READERS, RESULTS, Place
 
 POLL_MS: Final = 200
 
@@ -26,6 +26,32 @@ class PythonMemberActor(BookActor):
         await self.rest(process, self.pause_ms(500))
 
 
+class LateMemberActor(BookActor):
+    """Starts at the end, often pauses, and commits only what it has received. It must skip nothing after its start."""
+
+    group = LATE_READERS
+
+    async def work(self, client: Client, process: Process) -> None:
+        await self.rest(process, self.pause_ms(1_000))
+        async with client.consumer(EVENTS, group=self.group, start="latest", auto_commit_interval_ms=None) as consumer:
+            while not self.is_stopping and not self.happens(0.2):
+                records = await consumer.read(20, timeout_ms=POLL_MS)
+                self.note_acknowledged(Place(record.partition, record.offset) for record in records)
+                if records and self.happens(0.5):
+                    await consumer.commit()
+                started = [name.partition for name in consumer.assignment]
+                if set(started) - self.book.late_starts.keys():
+                    await self._note_starts(client, started)
+
+    async def _note_starts(self, client: Client, started: list[int]) -> None:
+        book = self.book
+        for partition in range(max(book.partitions_requested, book.partition_counts[0]), book.partition_counts[-1]):
+            book.late_starts[partition] = 0  # it is added after the group began
+        for partition, end in enumerate(await client.admin.list_offsets(EVENTS, "latest")):
+            if partition in started:
+                book.late_starts.setdefault(partition, end)
+
+
 class GrowingActor(BookActor):
     """Adds partitions while the others write and read."""
 
@@ -33,6 +59,7 @@ class GrowingActor(BookActor):
         for count in self.book.partition_counts[1:]:
             await self.rest(process, 0 if self.book.is_calm else self.rng.randrange(3_000))
             if len((await client.admin.describe_topic(EVENTS)).partitions) < count:
+                self.book.partitions_requested = count
                 await client.admin.create_partitions(EVENTS, count)
         self.is_stopping = True
 

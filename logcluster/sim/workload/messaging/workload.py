@@ -19,7 +19,13 @@ from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.messaging import users
 from logcluster.sim.workload.messaging.actor import BookActor, MessagingActor
 from logcluster.sim.workload.messaging.book import EVENTS, QUEUE_PIPELINE, RESULTS, WORKERS, Book
-from logcluster.sim.workload.messaging.native import AuditingActor, CommitWatchingActor, GrowingActor, PythonMemberActor
+from logcluster.sim.workload.messaging.native import (
+    AuditingActor,
+    CommitWatchingActor,
+    GrowingActor,
+    LateMemberActor,
+    PythonMemberActor,
+)
 from logcluster.sim.workload.messaging.sending import BATCH_BYTES_MAX, SendingActor
 from logcluster.sim.workload.messaging.subscribing import MemberActor, StreamPipelineActor, TailingActor
 from logcluster.sim.workload.messaging.working import QueuePipelineActor, WorkerActor
@@ -73,6 +79,7 @@ class MessagingWorkload:
         yield "worker", WorkerActor, rng.choice((0, 2))
         yield "stream", StreamPipelineActor, rng.choice((0, 0, 1, 2, 3))
         yield "jobs", QueuePipelineActor, rng.choice((0, 2))
+        yield "late", LateMemberActor, self._world.stream("workload/messaging/late").choice((0, 1))
 
     def lowered(self) -> AbstractContextManager[object]:
         """Return the block in which the world must run."""

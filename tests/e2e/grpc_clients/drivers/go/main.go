@@ -39,6 +39,7 @@ type request struct {
 	Delay             millis `json:"delay_ms"`
 	Timestamp         *int64 `json:"timestamp_ms"`
 	MaxUnacknowledged int32  `json:"max_unacknowledged"`
+	SkipDeleted       bool   `json:"skip_deleted"`
 }
 
 type header struct {

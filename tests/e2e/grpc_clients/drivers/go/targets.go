@@ -62,6 +62,7 @@ func open[T any](ctx context.Context, c *logcluster.Client, codec logcluster.Cod
 	case "subscribe":
 		config := logcluster.SubscribeConfig{
 			Topics: []string{r.Topic}, Group: r.Group, Partitions: r.Partitions, MaxUnacknowledged: r.MaxUnacknowledged,
+			SkipDeleted: r.SkipDeleted,
 		}
 		switch {
 		case r.Latest:

@@ -79,9 +79,10 @@ const ACTIONS: Record<string, (target: any, request: Request, signal: AbortSigna
   },
   flush: (producer: Producer<unknown>) => producer.flush(),
   async subscribe(client: Client, request) {
-    const { id, topic, group, partitions, max_unacknowledged: maxUnacknowledged } = request;
+    const { id, topic, group, partitions, max_unacknowledged: maxUnacknowledged, skip_deleted: skipDeleted } = request;
     const stop = new AbortController();
-    const options = { group, partitions, maxUnacknowledged, start: startOf(request), signal: stop.signal } as const;
+    const start = startOf(request);
+    const options = { group, partitions, maxUnacknowledged, skipDeleted, start, signal: stop.signal } as const;
     const subscription = await client.subscribe(topic, codecOf(request), options);
     objects.set(id, { subscription, stop, close: () => subscription.close() } satisfies Reader);
   },

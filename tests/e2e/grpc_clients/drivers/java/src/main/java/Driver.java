@@ -163,6 +163,7 @@ public final class Driver {
         options -> {
           options.setGroup(request.path("group").asText(""));
           options.setMaxUnacknowledged(request.path("max_unacknowledged").asInt());
+          options.setSkipDeleted(request.path("skip_deleted").asBoolean());
           given(request, "latest", latest -> options.setLatest(true));
           given(request, "offset", offset -> options.setOffset(offset.asLong()));
           given(request, "timestamp_ms", ms -> options.setTimestampMs(ms.asLong()));
