@@ -64,6 +64,21 @@ def test_a_group_reads_an_added_partition_from_its_first_record(is_running):
     play(script)
 
 
+def test_the_cleanup_starts_an_added_partition_for_every_idle_group():
+    async def script(client):
+        groups = [f"g{number}" for number in range(60)]
+        for group in groups:
+            await client.admin.groups.alter_offsets(group, {("t", 0): 1})
+        await client.admin.create_partitions("t", 3)
+        await client.admin.alter_settings({"groups.offsets_retention_check_interval_ms": 1_000})
+        await asyncio.sleep(1.9)
+        for group in groups:
+            assert [one.offset for one in (await client.admin.groups.offsets(group)).values()] == [1, 0]
+
+    with patch("logcluster.broker.coordinators.groups.host.SWEEP_STEP_GROUPS", 2):
+        play(script)
+
+
 def test_a_partition_whose_leader_answers_late_waits_alone_and_skips_nothing():
     look_up = EndOffsets.bounds
 

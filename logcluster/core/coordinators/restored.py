@@ -27,8 +27,9 @@ def restore_offsets(group: Group, offsets: Sequence[OffsetRecord], wall_ms: int)
         return Result(response=None)
     if value is not None and value.empty_since_ms is None:
         return Result(records=tuple(offsets), response=None)
-    renewed = GroupRecord(group=group.name, value=replace(value or GroupValue(), empty_since_ms=wall_ms))
-    return Result(records=(renewed, *offsets), response=None)
+    # A restored topic has a new ID, but its records are not new to the group.
+    renewed = replace(value or GroupValue(), empty_since_ms=wall_ms, known_topics=None)
+    return Result(records=(GroupRecord(group=group.name, value=renewed), *offsets), response=None)
 
 
 def restore_queue(

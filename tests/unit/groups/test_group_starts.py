@@ -5,7 +5,9 @@ from dataclasses import replace
 import pytest
 from support.core.group_bench import Bench
 
+from logcluster.core.coordinators.groups.records import OffsetRecord
 from logcluster.core.coordinators.groups.starts import PROMPT_MS, Bounds
+from logcluster.core.coordinators.restored import restore_offsets
 from logcluster.wire.group_records import GroupRecordCodec
 
 
@@ -69,6 +71,17 @@ def test_neither_a_forbidden_topic_nor_a_restored_one_gets_offsets():
     bench.topics.is_copy = lambda topic_id: topic_id == restored
     bench.look_at_topics()
     assert bench.fetch() == {}
+
+
+def test_restored_offsets_do_not_make_their_topic_new():
+    bench = Bench(t=2)
+    bench.commit(None, "t-0", 5)
+    offset = bench.group.offsets[bench.part("t-0")]
+    bench.topics.create("t", 2)
+    restored = OffsetRecord(group="g", partition=bench.part("t-0"), value=offset)
+    bench.accept(restore_offsets(bench.group, [restored], bench.wall_ms))
+    bench.join("a", "t")
+    assert bench.fetch() == {"t-0": 5}
 
 
 def test_a_late_start_goes_back_to_the_join_and_never_replaces_a_commit():

@@ -8,6 +8,7 @@ while a partition has no leader.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -24,6 +25,7 @@ from logcluster.runtime.fan_out import together
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
 
 ASK_TIMEOUT_MS: Final = 1_000
+PARTITIONS_PER_CALL: Final = 500
 _Query = Mapping[str, Any]
 _EARLIEST: Final[_Query] = {"position": pb.OFFSET_POSITION_EARLIEST}
 _LATEST: Final[_Query] = {"position": pb.OFFSET_POSITION_LATEST}
@@ -73,33 +75,35 @@ class EndOffsets:
         """Omit the partitions that fail. None means that no record matches."""
         if not queries:
             return {}
+        by_leader: dict[int, list[pb.ListOffsetsPartition]] = {}
         image = self._image()
-        requests: dict[int, pb.ListOffsetsRequest] = {}
         for key, query in queries.items():
             registration = image.partition(*key)
             if registration is not None and registration.leader_id is not None:
-                request = requests.setdefault(registration.leader_id, pb.ListOffsetsRequest(isolation=isolation))
                 name = image.topics[key.topic_id].name
-                request.partitions.add(topic=name, partition=key.partition, topic_id=key.topic_id, **query)
-        answers = await together(*(partial(self._ask, *item) for item in requests.items()))
+                asked = pb.ListOffsetsPartition(topic=name, partition=key.partition, topic_id=key.topic_id, **query)
+                by_leader.setdefault(registration.leader_id, []).append(asked)
+        answers = await together(*(partial(self._ask, *item, isolation) for item in by_leader.items()))
         return {key: offset for answer in answers for key, offset in answer.items()}
 
-    async def _ask(self, leader_id: int, request: pb.ListOffsetsRequest) -> dict[TopicIdPartition, int | None]:
+    async def _ask(
+        self, leader_id: int, partitions: list[pb.ListOffsetsPartition], isolation: pb.Isolation.ValueType
+    ) -> dict[TopicIdPartition, int | None]:
         probe("coordinator.commit.end_offset_asked")
+        found: dict[TopicIdPartition, int | None] = {}
         broker = self._image().brokers.get(leader_id)
         if broker is None:
-            return {}
+            return found
         stub: data_pb2_grpc.DataServiceAsyncStub = data_pb2_grpc.DataServiceStub(
             self._channels.channel(Endpoint(broker.host, broker.lane_port))
         )
-        try:
-            response = await stub.ListOffsets(request, timeout=ASK_TIMEOUT_MS / 1000)
-        except (grpc.aio.AioRpcError, LogClusterError):
-            return {}
-        return {
-            TopicIdPartition(TopicId(asked.topic_id), asked.partition): answer.offset
-            if answer.HasField("offset")
-            else None
-            for asked, answer in zip(request.partitions, response.partitions, strict=False)
-            if not answer.HasField("error")
-        }
+        with suppress(grpc.aio.AioRpcError, LogClusterError):
+            for start in range(0, len(partitions), PARTITIONS_PER_CALL):
+                some = partitions[start : start + PARTITIONS_PER_CALL]
+                request = pb.ListOffsetsRequest(isolation=isolation, partitions=some)
+                response = await stub.ListOffsets(request, timeout=ASK_TIMEOUT_MS / 1000)
+                for asked, answer in zip(some, response.partitions, strict=False):
+                    if not answer.HasField("error"):
+                        key = TopicIdPartition(TopicId(asked.topic_id), asked.partition)
+                        found[key] = answer.offset if answer.HasField("offset") else None
+        return found

@@ -56,6 +56,7 @@ from logcluster.runtime.interval import Interval
 CONNECT_TIMEOUT_MS: Final = 5_000
 LIST_TIMEOUT_MS: Final = 10_000
 SWEEP_INTERVAL_MS: Final = 600_000
+SWEEP_STEP_GROUPS: Final = 100
 Response = TypeVar("Response")
 GroupHandler = Callable[[Group, int, int], Result[GroupStateRecord, Response]]
 
@@ -340,8 +341,13 @@ class LocalGroupHost(Listener):
         await self._runtime.run_sweeps(self._sweep_shard, interval=self.sweep_interval)
 
     async def _sweep_shard(self, shard: Shard) -> None:
-        for key in await self._runtime.entities(shard):
-            self._runtime.post(key, self._sweep)
+        """Go in steps, so that idle groups, however many, fill neither the request queue nor memory."""
+        keys = await self._runtime.entities(shard)
+        for start in range(0, len(keys), SWEEP_STEP_GROUPS):
+            *others, last = keys[start : start + SWEEP_STEP_GROUPS]
+            for key in others:
+                self._runtime.post(key, self._sweep)
+            await self._runtime.submit(last, self._sweep, timeout_ms=LIST_TIMEOUT_MS)
 
     def _sweep(self, entity: Group, _now_ms: int, _stamp_ms: int) -> Result[GroupStateRecord, int]:
         return self._coordinator.offsets_to_expire(entity, expiry_ms(self._clock))
