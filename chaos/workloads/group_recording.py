@@ -234,6 +234,7 @@ class RecordedCommits(Commits):
         partitions: Collection[AssignedPartition],
         *,
         timeout_ms: int = COMMIT_TIMEOUT_MS,
+        start_at_end: bool = False,
         on_refused: Callable[[str, LogClusterError], None] | None = None,
     ) -> dict[AssignedPartition, Position | None]:
         """As `Commits.fetch`."""
@@ -241,7 +242,7 @@ class RecordedCommits(Commits):
         wanted = sorted(partitions)
         fetch = voice.invoke("fetch_offsets", [item_key(item) for item in wanted], **self._recorder.meta)
         try:
-            found = await super().fetch(wanted, timeout_ms=timeout_ms, on_refused=on_refused)
+            found = await super().fetch(wanted, timeout_ms=timeout_ms, start_at_end=start_at_end, on_refused=on_refused)
         except asyncio.CancelledError:
             voice.refused(fetch, "the membership ended meanwhile")
             raise

@@ -255,12 +255,13 @@ class WatchedCommits(Commits):
         partitions: Iterable[AssignedPartition],
         *,
         timeout_ms: int = 10_000,
+        start_at_end: bool = False,
         on_refused: Callable[[str, LogClusterError], None] | None = None,
     ) -> dict[AssignedPartition, Position | None]:
         """As `Commits.fetch`."""
         wanted = list(partitions)
         before = self._group_ledger.acknowledged(wanted)
-        found = await super().fetch(wanted, timeout_ms=timeout_ms, on_refused=on_refused)
+        found = await super().fetch(wanted, timeout_ms=timeout_ms, start_at_end=start_at_end, on_refused=on_refused)
         told = {key: offset for key, offset in before.items() if key in found}
         self._group_ledger.note_fetched(told, {key: place for key, place in found.items() if place is not None})
         return found
