@@ -60,8 +60,6 @@ ABLATIONS: Final = (
         promise="P8",
         source="Redpanda #9820; KAFKA-6482 and KIP-937",
         expected=frozenset({"retention-stopped", "expired-early"}),
-        dormant=(
-            "few runs put a wrong timestamp on records that expire within the run; the scenario `clock-ahead` forces it"
-        ),
+        dormant="few runs have a topic with retention; the scenarios `clock-ahead` and `old-timestamps` force it",
     ),
 )

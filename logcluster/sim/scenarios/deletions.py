@@ -10,6 +10,8 @@ from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import ADMIN, Stage, StageOptions
 
 HOUR_MS: Final = 3_600_000
+CHECKPOINT_MS: Final = 6_000
+"""After this long, a crash no longer makes records younger."""
 SETTINGS: Final = {"broker.retention_check_interval_ms": 100}
 OPTIONS: Final = StageOptions(settings=SETTINGS)
 
@@ -62,6 +64,7 @@ async def _clock_jumps(stage: Stage) -> None:
 async def _starts_with_wrong_clock(stage: Stage) -> None:
     leader = stage.others(stage.controller())[0]
     await _fill(stage, [leader], HOUR_MS // 4)
+    await stage.sleep(CHECKPOINT_MS)
     stage.crash(leader)
     stage.machine(leader).clock.skew_ms = HOUR_MS // 2  # little enough to pass for the time that it was down
     with stage.counting_work():
@@ -72,6 +75,7 @@ async def _starts_with_wrong_clock(stage: Stage) -> None:
 
 async def _only_broker_starts_ahead(stage: Stage) -> None:
     await _fill(stage, [0], HOUR_MS)
+    await stage.sleep(CHECKPOINT_MS)
     stage.crash(0)
     stage.machine(0).clock.skew_ms = 12 * HOUR_MS
     await stage.running(0)

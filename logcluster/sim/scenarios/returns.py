@@ -132,11 +132,13 @@ async def _queue_is_restored_alone(stage: Stage) -> None:
 async def _old_backup_is_restored(stage: Stage) -> None:
     async with _two_clusters(stage) as (east, west):
         await _queue_with_message(east, {"x-message-ttl": LIFETIME_MS})
+        async with east.producer() as producer:
+            await producer.send(MAIL, b"has its own time to live", ttl_ms=LIFETIME_MS)
         store = await _backup(east)
         await stage.sleep(2 * LIFETIME_MS)
         await restore_backup(west, store)
         async with west.queue(MAIL, group=MAIL) as queue:
-            is_kept = bool(await queue.read(1, timeout_ms=LIFETIME_MS))
+            is_kept = len(await queue.read(2, timeout_ms=LIFETIME_MS)) == 2
         stage.expect(is_kept, "backup-message-lost", "a message has expired while it was in a backup")
 
 

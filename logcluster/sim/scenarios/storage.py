@@ -186,6 +186,17 @@ async def _clock_ahead(stage: Stage) -> None:
     stage.findings += await wait_for_retention(stage.world)
 
 
+async def _backfill(stage: Stage) -> None:
+    leader, follower = stage.others(stage.controller())
+    await stage.create_topic("orders", [leader, follower], retention_ms=5_000, segment_ms=200)
+    writer = await stage.writer()
+    await stage.acked([writer.send("orders", timestamp_ms=stage.machine(leader).clock.now_ms() - 30 * 86_400_000)])
+    await stage.sleep(4_000)
+    start_offset = stage.replica(leader, "orders").log.log_start_offset
+    stage.expect(start_offset == 0, "expired-early", f"the records below {start_offset} are deleted")
+    stage.findings += await wait_for_retention(stage.world)
+
+
 SCENARIOS: Final = (
     Scenario(
         name="rot-in-the-middle",
@@ -292,6 +303,16 @@ SCENARIOS: Final = (
         ablation="retention-by-append-time",
         expected=frozenset({"retention-stopped"}),
         play=_clock_ahead,
+        options=StageOptions(settings={"broker.retention_check_interval_ms": 200}),
+    ),
+    Scenario(
+        name="old-timestamps",
+        title="Records with last month's timestamps are acknowledged, and deleted at the next retention check",
+        source="Kafka's retention by record timestamps (KIP-33)",
+        safeguard="a segment ages from the time at which the cluster stored it, not from its timestamps",
+        ablation="retention-by-append-time",
+        expected=frozenset({"expired-early"}),
+        play=_backfill,
         options=StageOptions(settings={"broker.retention_check_interval_ms": 200}),
     ),
 )

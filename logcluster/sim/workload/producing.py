@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from logcluster.sim.process import Process
     from logcluster.sim.world import World
 
+BACKFILL_MS: Final = 30 * 86_400_000
+"""How old the timestamps are in topics with retention, which must not go by them."""
 BURSTS_OPEN_MAX: Final = 3
 SEND_MANY_SHARE: Final = 0.25
 BUFFER_SIZE_BYTES: Final = 2 * 1024 * 1024
@@ -131,7 +133,7 @@ class ProducingActor(Actor):
         rng = self.rng
         record = SentRecord(
             key=rng.choice(KEYS) if rng.random() < self._options.keyed_probability else None,
-            timestamp_ms=process.clock.now_ms(),
+            timestamp_ms=process.clock.now_ms() - (BACKFILL_MS if topic.options.has_retention else 0),
             headers=(("id", value.encode()),) if rng.random() < self._options.header_probability else (),
         )
         # A partition that is not the client's choice is known even while the client does not know the topic yet.
