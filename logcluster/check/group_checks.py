@@ -82,6 +82,8 @@ def _report_read(group: GroupIndex, group_key: GroupKey, found: Impossible, find
             "commit-lost",
             f"committed offset {read.offset} was returned, but {known} later",
         )
+    elif read.offset == 0 and floor is None:
+        return  # the coordinator has stored the start of a new or empty partition
     else:
         name, what = (
             "commit-phantom",

@@ -187,10 +187,15 @@ class GroupLedger:
             offset = 0 if place is None else place.offset
             if offset < acknowledged:
                 self._find("commit-lost", partition, f"{offset} was fetched, but {acknowledged} had been acknowledged")
-            elif offset > self._of(partition).attempted:
+            elif offset > self._of(partition).attempted and not self._may_be_stored_start(partition):
                 self._find(
                     "commit-from-nowhere", partition, f"{offset} was fetched, but no member had committed that offset"
                 )
+
+    def _may_be_stored_start(self, partition: AssignedPartition) -> bool:
+        """For a Kafka member, the coordinator commits the first offset of a partition whose records are all deleted."""
+        topic = self._ledger.topics.get(partition.topic)
+        return topic is not None and topic.options.is_trimmed and not self._of(partition).acknowledged
 
     def _find(self, name: str, partition: AssignedPartition, detail: str) -> None:
         label = f"{self.group}: {partition.topic}-{partition.partition}"

@@ -124,10 +124,15 @@ def test_offsets_go_with_their_topic() -> None:
 # -- commit-phantom
 
 
+def test_a_stored_start_is_no_phantom_until_something_is_committed() -> None:
+    assert HandMadeGroup().log(10).fetch(0).names() == []
+    assert begun().handed("a", 0, 1, 2).commit("a", 3).fetch(0).names() == ["commit-phantom"]
+
+
 def test_commit_phantom() -> None:
     made = begun().handed("a", 0, 1, 2, 3).commit("a", 3)
     assert made.fetch(4).names() == ["commit-phantom"]
-    assert begun().fetch(0).names() == ["commit-phantom"]
+    assert begun().fetch(1).names() == ["commit-phantom"]
     assert begun().assigned("b", 2).resume("b", 0).names() == ["commit-phantom"]
 
 
