@@ -373,7 +373,7 @@ async def manage_quotas(page, admin, look):
     await page.goto("/quotas")
     await click(page, "link", "Set quota")
     await submit(page, "Set quota", {"User": "*", "Client id": ODD_NAME, "Limit": "fast"})
-    await look(page, "must be a size")
+    await look(page, "is not a size")
     await submit(page, "Set quota", {"Limit": "10MiB"})
     await click(page, "link", "Change")
     await submit(page, "Set quota", {"Quota": ["storage_bytes"], "Topic prefix": "logs.", "Limit": "1GB"})
