@@ -206,7 +206,7 @@ class DeadLetterJob:
 
     async def _publish(self, batch: Sequence[DeadLetter]) -> tuple[Sequence[DeadLetter], LogClusterError | None]:
         """Publish delayed messages to their exchange, in order. Returns as `_requeue`."""
-        routing, published = self._admin.routing, []
+        routing, published = self._admin.routing, list[DeadLetter]()
         exchange = await delayed.exchange_of(routing, self.receipt.group)
         for letter in batch:
             try:
