@@ -133,7 +133,7 @@ def test_commit_phantom() -> None:
     made = begun().handed("a", 0, 1, 2, 3).commit("a", 3)
     assert made.fetch(4).names() == ["commit-phantom"]
     assert begun().fetch(1).names() == ["commit-phantom"]
-    assert begun().assigned("b", 2).resume("b", 0).names() == ["commit-phantom"]
+    assert begun().assigned("b", 2).resume("b", 1).names() == ["commit-phantom", "group-gap"]
 
 
 def test_an_offset_of_before_the_history_is_given_as_a_reset() -> None:
