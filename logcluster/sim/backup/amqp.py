@@ -12,7 +12,7 @@ from logcluster.node.routing import Routing
 from logcluster.sim.backup.waiting import until_none_missing
 from logcluster.sim.workload.routing.book import Book, Copy
 from logcluster.sim.workload.routing.topology import DEAD, QUEUES
-from logcluster.sim.workload.routing.workload import CALLER, DRAIN_CREDIT, Unlisted
+from logcluster.sim.workload.routing.workload import CALLER, DRAIN_CREDIT, Unlisted, read_parked
 from logcluster.sim.world import World
 
 
@@ -75,4 +75,9 @@ class AmqpMessages:
             await requests.close(session)
             return lost
 
-        return len(self._owed), await machine.process.spawn(consume(), name="consume")
+        parked = read_parked(restored, lambda source, body: found.add((source, int(body))))
+        reading = restored.driver.spawn(parked, name="parked")
+        try:
+            return len(self._owed), await machine.process.spawn(consume(), name="consume")
+        finally:
+            reading.cancel()

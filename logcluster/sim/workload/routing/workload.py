@@ -108,7 +108,7 @@ class RoutingWorkload:
                 task.result()
             else:
                 self._book.report("routing-stuck", f"{name} has not finished")
-        reading = self._world.driver.spawn(self._read_parked(), name="routing-parked")
+        reading = self._world.driver.spawn(read_parked(self._world, self._book.found_dead), name="routing-parked")
         if (problem := await self._connect(self._rng, self._drain, among=self._members())) is not None:
             self._book.report("routing-stuck", f"the queues could not be emptied: {problem}")
         reading.cancel()
@@ -192,17 +192,6 @@ class RoutingWorkload:
         while not condition() and self._world.now_ms < deadline_ms:
             await self._world.sleep_ms(POLL_MS)
 
-    async def _read_parked(self) -> None:
-        group = resource_name(DEFAULT_VIRTUAL_HOST, UNROUTED)
-        while True:
-            with suppress(LogClusterError):
-                async with self._world.connect(self._world.driver) as client:
-                    while True:
-                        async for letter in client.dead_letters.read(group, topic=DEAD_LETTER_TOPICS + group):
-                            self._book.found_dead(UNROUTED, letter.record.value or b"")
-                        await self._world.sleep_ms(20 * POLL_MS)
-            await self._world.sleep_ms(20 * POLL_MS)
-
     async def _drain(self, connection: Connection) -> None:
         """Consume everything that is left. Expired messages must arrive although nobody touches their queue."""
         queues = [queue for queue in connection.catalog.view.definitions().queues if _is_lasting(queue)]
@@ -274,6 +263,19 @@ class RoutingWorkload:
             orphans: list[NamedQueue] = [one for one in catalog.view.definitions().queues if one.owner is not None]
             problems += [("routing-orphaned-queue", f"{name} lists {one.name} of {one.owner}") for one in orphans]
         return problems
+
+
+async def read_parked(world: World, on_letter: Callable[[str, bytes], None]) -> None:
+    """Report the source and body of each parked letter again and again, until cancelled."""
+    group = resource_name(DEFAULT_VIRTUAL_HOST, UNROUTED)
+    while True:
+        with suppress(LogClusterError):
+            async with world.connect(world.driver) as client:
+                while True:
+                    async for letter in client.dead_letters.read(group, topic=DEAD_LETTER_TOPICS + group):
+                        on_letter(UNROUTED, letter.record.value or b"")
+                    await world.sleep_ms(20 * POLL_MS)
+        await world.sleep_ms(20 * POLL_MS)
 
 
 def _is_lasting(queue: NamedQueue) -> bool:
