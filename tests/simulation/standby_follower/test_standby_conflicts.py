@@ -58,7 +58,7 @@ def test_a_planned_promotion_does_not_leave_the_mqtt_sessions_behind():
         await node.process.spawn(node.node.components.require(MqttSessions).requests.topics.ensure(), name="probe")
         with pytest.raises(StandbyRefused, match="MQTT sessions"):
             await standby.promote(primary)
-        await send(primary.client, "mqtt", [b"still writable"])
+        await send(primary.client, "mqtt", [b"still writable"], key=b"t")
         assert "were not copied" in str((await standby.promote()).warnings)
 
     async def main(cluster):

@@ -46,7 +46,7 @@ def test_subscriptions_that_only_the_standby_has_are_not_replaced_unasked(client
             await (await cluster.connect(client_id)).subscribe("other")
             with pytest.raises(StandbyRefused, match=f"MQTT sessions .*: '{client_id}'(?!,)"):
                 await east.promote(west)
-            await send(west.client, "mqtt", [b"still writable"])
+            await send(west.client, "mqtt", [b"still writable"], key=b"t")
             promotion = await (east.promote() if is_forced else east.promote(west, allow_loss=True))
             assert any(repr(client_id) in warning for warning in promotion.warnings)
 
