@@ -78,9 +78,13 @@ async def test_epochs_wait_while_many_roles_change() -> None:
 
 
 @pytest.mark.parametrize(("offset", "released"), [(10, 0), (11, 11)])
-def test_a_filling_disk_overrides_queues_only_for_records_that_are_on_it(offset: int, released: int) -> None:
+def test_a_full_disk_overrides_readers_only_for_records_that_are_on_it_and_never_queues(
+    offset: int, released: int
+) -> None:
     work = make()
     work._log_manager = cast(Any, SimpleNamespace(journal=None, space=SimpleNamespace(room=max(upkeep.DiskSpaceLevel))))
-    work.release = lambda *_: 0
+    work.read_offset = lambda *_: 0
     partition: Any = SimpleNamespace(log=SimpleNamespace(log_start_offset=10, topic_id_partition=None))
     assert work.released_offset(partition, offset) == released
+    work.release = lambda *_: 0
+    assert work.released_offset(partition, offset) == 0

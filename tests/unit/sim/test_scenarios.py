@@ -239,7 +239,7 @@ def test_every_expected_name_can_be_found() -> None:
         "partition-not-readable",
         "retention-stopped",
     }
-    of_stage |= {"unexpected-error"}
+    of_stage |= {"partial-transaction", "unexpected-error"}
     for name, scenario in SCENARIOS.items():
         assert scenario.expected, name
         own = {found for found in scenario.expected if found.startswith("script-")}
