@@ -74,7 +74,8 @@ class AppendTimes:
 
     def adopt(self, start_offset: int, periods: Sequence[int]) -> None:
         """Replace the times from `start_offset` on by the result of another replica's `between`."""
-        self._replace(self.between(0, start_offset) + array("q", periods))
+        joined = self.between(0, start_offset) + array("q", periods)
+        self._replace(_merged(joined, joined[-1]) if len(joined) > PERIODS_MAX * _FIELDS else joined)
 
     def between(self, start_offset: int, end_offset: int) -> array[int]:
         """The periods of these offsets, as the constructor takes them."""

@@ -60,6 +60,8 @@ LIMITS = {
     "core.metadata.image.DELETED_TOPIC_IDS_REMEMBERED_MAX": DELETIONS_REMEMBERED,
     "core.mqtt.cursors.VALID_KEYS_MAX": 1,
     "core.queues.counts.QUEUES_MAX": 1,
+    "core.replication.append_times.PERIODS_MAX": 4,
+    "core.replication.append_times._PERIODS_AFTER_MERGE": 3,
     "rpc.admission.PEERS_MAX": 1,
     "rpc.grpc_intake.SIZES_REMEMBERED_MAX": 1,
 }

@@ -53,3 +53,13 @@ def test_adopted_times_hold_only_for_the_leaders_records():
     follower.complete(7, START_MS)
     follower.note(7, 9, START_MS)
     assert [follower.latest_ms(0, end, START_MS) for end in (7, 9)] == [900, START_MS]
+
+
+def test_a_follower_that_only_adopts_times_keeps_a_bounded_number():
+    leader, follower = AppendTimes(), AppendTimes()
+    for offset in range(3 * PERIODS_MAX):
+        leader.note(offset, offset + 1, offset * 1_000)
+        follower.adopt(offset, leader.between(offset, offset + 1))
+    assert len(follower) <= PERIODS_MAX
+    now_ms = 3 * PERIODS_MAX * 1_000
+    assert all(follower.latest_ms(offset, offset + 1, now_ms) >= offset * 1_000 for offset in range(3 * PERIODS_MAX))
