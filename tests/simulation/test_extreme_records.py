@@ -1,5 +1,6 @@
 """A record that one port has confirmed reaches every reader, or waits visibly without holding up the others."""
 
+import json
 from random import Random
 
 import pytest
@@ -75,7 +76,12 @@ def test_amqp_consumers_receive_records_and_their_dead_letters(shape):
         assert sizes_of(worker.deliveries) == sizes
         await worker.settle(worker.deliveries, "reject")
         await scene.world.sleep_ms(3_000)
-        assert sizes_of(dead.deliveries) == sizes
+        dead_sizes = sizes_of(dead.deliveries)
+        if shape == "odd":  # the first record's key and headers fit into no frame, so its letter has them in the body
+            record = json.loads(dead.deliveries[0].message.value)
+            assert record["headers"][0] == ["é" * 40_000, None]
+            dead_sizes[0] = len(record["value"])
+        assert dead_sizes == sizes
 
     play(script)
 
