@@ -30,11 +30,13 @@ class HeaderFilter(NamedTuple):
         markers: `apply` changes no record whose bytes contain none of these.
         apply: takes a record's key and headers.
         exemption: a batch in which this occurs as it is sent needs no filter.
+        check_size: takes the size of each record, and raises to refuse its batch.
     """
 
     markers: tuple[bytes, ...]
     apply: Callable[[bytes | None, HeaderList], HeaderList]
     exemption: re.Pattern[bytes] | None = None
+    check_size: Callable[[int], None] | None = None
 
 
 def filter_in_steps(records: BatchRecords, header_filter: HeaderFilter) -> Steps[bytearray | None]:
@@ -58,6 +60,8 @@ def filter_in_steps(records: BatchRecords, header_filter: HeaderFilter) -> Steps
                 raise InvalidRecord("a record has too many headers", header_count_max=HEADERS_PER_RECORD_MAX)
             is_changed = is_changed or headers != record.headers
             encoded += (data := _encode(record, headers, records.header))
+            if header_filter.check_size is not None:
+                header_filter.check_size(len(data))
             header_count += len(headers)
             if header_count > HEADERS_PER_BATCH_MAX or len(encoded) > DECOMPRESSED_BATCH_SIZE_BYTES_MAX:
                 raise MessageTooLarge("the batch is too large for consumers", hint="lower the producer's batch size")

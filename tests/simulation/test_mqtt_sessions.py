@@ -22,7 +22,7 @@ from logcluster.core.mqtt.outgoing import Window
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.requests import Will
 from logcluster.core.mqtt.session import Session
-from logcluster.model.errors import InvalidRecord
+from logcluster.model.errors import InvalidRecord, MessageTooLarge
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
 
 NUMBERS = [b"%d" % number for number in range(300)]
@@ -288,6 +288,18 @@ async def test_a_mapped_topic_publishes_only_under_its_own_mqtt_filters(cluster)
         await producer.send("telemetry", b"from the log", key=b"sensors/1")
     assert await device.wait_for(2) == [b"20", b"from the log"]
     assert sum(cluster.component(one).host.dropped_before["invalid_record"] for one in cluster.nodes) == 1
+
+
+@scenario(brokers=1)
+async def test_a_compressed_record_that_is_too_large_to_publish_is_refused(cluster):
+    device = await cluster.connect("device")
+    await device.subscribe("t")
+    await device.publish("t", b"first")
+    async with cluster.world.connect(cluster.world.driver) as client, client.producer(compression="zstd") as producer:
+        with pytest.raises(MessageTooLarge, match="MQTT"):
+            await producer.send("mqtt", bytes(5_000_000), key=b"t")
+        await producer.send("mqtt", bytes(4_000_000), key=b"t")
+    assert list(map(len, await device.wait_for(2))) == [5, 4_000_000]
 
 
 @scenario(brokers=1)

@@ -16,8 +16,7 @@ from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicRes
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.named_queues import check_automatic_topic
 from logcluster.core.mqtt.cursors import LogTopic
-from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
-from logcluster.core.mqtt.messages import Headers
+from logcluster.core.mqtt.messages import MESSAGE_BYTES_MAX, Headers
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.records import LogMessage
 from logcluster.core.mqtt.topics import TopicMap, check_name

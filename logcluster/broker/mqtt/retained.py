@@ -21,8 +21,7 @@ from logcluster.broker.mqtt.log_reads import offsets_of, positions_of
 from logcluster.broker.mqtt.writer import Pairs, ShardWriter
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.cursors import Block, PartitionKey, RecordCheck
-from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
-from logcluster.core.mqtt.messages import NEVER_MS, entry_expiry_ms
+from logcluster.core.mqtt.messages import MESSAGE_BYTES_MAX, NEVER_MS, entry_expiry_ms
 from logcluster.core.mqtt.records import RetainedRecord
 from logcluster.core.mqtt.retained import OVERHEAD_BYTES, Found, Query, retained_in, search
 from logcluster.model.caller import ANONYMOUS

@@ -14,16 +14,15 @@ from typing import Final
 from logcluster.core.mqtt.backlog import owed_target
 from logcluster.core.mqtt.cursors import Block, Cursors, PartitionKey
 from logcluster.core.mqtt.inbox import DIRECT, Inbox
-from logcluster.core.mqtt.messages import Message, entry_qos, is_expired, make_entry, open_entry
+from logcluster.core.mqtt.messages import MESSAGE_BYTES_MAX, Message, entry_qos, is_expired, make_entry, open_entry
 from logcluster.core.mqtt.payloads import Payloads
 from logcluster.core.mqtt.readers import REPORT_BYTES, WINDOW_BYTES, Delivery, Reader, may_read_ahead
 from logcluster.core.mqtt.session import Session, Target, merge
 from logcluster.core.mqtt.sessions import Sessions
 from logcluster.core.mqtt.topics import TOPIC_BYTES_MAX
-from logcluster.model.limits import KIB, MIB
+from logcluster.model.limits import KIB
 from logcluster.model.probes import probe
 
-MESSAGE_BYTES_MAX: Final = 4 * MIB + 64 * KIB
 """Larger records are not delivered. It leaves room for the largest value of `mqtt.packet_bytes_max`."""
 STEP_BYTES: Final = 256 * KIB
 """The work of one operation. A match counts as its stored size, but at least as `MATCH_BYTES`."""

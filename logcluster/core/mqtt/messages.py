@@ -17,7 +17,9 @@ from typing import Final, NamedTuple, TypeAlias
 
 from logcluster.core.cluster_time import NO_GAP
 from logcluster.model.caller import ANONYMOUS
+from logcluster.model.errors import MessageTooLarge
 from logcluster.model.header_names import EXPIRES_AT_HEADER, RESERVED_PREFIXES
+from logcluster.model.limits import KIB, MIB
 from logcluster.record.varint import encode_varint
 
 Headers: TypeAlias = list[tuple[str, bytes | None]]
@@ -38,6 +40,9 @@ BINARY_SUFFIX: Final = b";base64"
 NULL_SUFFIX: Final = b";null"
 """These follow the name of a user property whose header is not MQTT text, or has no value."""
 USER_PROPERTIES_MAX: Final = 256
+RECORD_BYTES_MAX: Final = 4 * MIB + 32 * KIB
+MESSAGE_BYTES_MAX: Final = RECORD_BYTES_MAX + 32 * KIB
+"""A message encodes its record's headers in more bytes."""
 RETAIN_FLAG: Final = 1
 EXPIRY_S_MAX: Final = 2**32 - 1
 FIELD_BYTES_MAX: Final = 2**16 - 1
@@ -236,6 +241,15 @@ def header_problem(headers: Headers) -> str | None:
         if not is_valid:
             return f"header {name!r} has an invalid value"
     return f"it has more than {USER_PROPERTIES_MAX} headers" if user_count > USER_PROPERTIES_MAX else None
+
+
+def check_record_size(size_bytes: int) -> None:
+    """Raise `MessageTooLarge` for a record that cannot be published. Compression hides it from the batch's limit."""
+    if size_bytes > RECORD_BYTES_MAX:
+        raise MessageTooLarge(
+            f"a record has {size_bytes} bytes, but at most {RECORD_BYTES_MAX} can be published over MQTT",
+            hint="send less, or use a topic that MQTT does not read",
+        )
 
 
 def is_text(data: bytes) -> bool:

@@ -6,9 +6,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, TypeAlias
 
 from logcluster.core.mqtt.cursors import Block, PartitionKey
-from logcluster.core.mqtt.dispatch import MESSAGE_BYTES_MAX
 from logcluster.core.mqtt.filter_tree import FilterTree
-from logcluster.core.mqtt.messages import PRINCIPAL_HEADER, RETAIN_HEADER
+from logcluster.core.mqtt.messages import MESSAGE_BYTES_MAX, PRINCIPAL_HEADER, RETAIN_HEADER
 from logcluster.core.mqtt.records import RetainedRecord
 from logcluster.core.mqtt.topics import has_wildcard, matches
 from logcluster.model.limits import MIB

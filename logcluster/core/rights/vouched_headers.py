@@ -16,7 +16,7 @@ from logcluster.core.amqp.dead_letters import PATH_HEADER
 from logcluster.core.amqp.messages import BCC_HEADER, EXCHANGE_HEADER, PROPERTIES_HEADER
 from logcluster.core.amqp.tables import SHORT_STRING_BYTES_MAX, MalformedData
 from logcluster.core.cloud.records import ID_HEADER, SENDER_HEADER
-from logcluster.core.mqtt.messages import CLIENT_ID_HEADER
+from logcluster.core.mqtt.messages import CLIENT_ID_HEADER, check_record_size
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.header_names import LETTER_HEADERS, MESSAGE_ID_HEADER
 from logcluster.model.routing.entries import is_resource_name, sibling_resource_name
@@ -61,7 +61,7 @@ def with_mqtt_check(other: HeaderFilter | None, check: Callable[[bytes | None, H
         return headers if other is None else other.apply(key, headers)
 
     # In a cluster without users, other brokers count as clients. Their listeners have checked their records.
-    return HeaderFilter((b"",), apply, _FROM_MQTT_LISTENER if other is None else None)
+    return HeaderFilter((b"",), apply, _FROM_MQTT_LISTENER if other is None else None, check_record_size)
 
 
 def _for_mqtt(other: HeaderFilter | None, key: bytes | None, headers: HeaderList) -> HeaderList:
