@@ -24,6 +24,8 @@ class GroupMachine(ApiMachine):
         self.done = 0
         """Below this offset the application has finished; the records from here to `position` are in its hands."""
         self.is_transactional = False
+        self.awaits_transaction = True
+        """The client has a transactional producer, so a failure leaves the records for a first transaction."""
         self.results, self.dead = [], []
         self.results_topic = self.create_topic()
         self.producer = self.open(self.call(self.client.producer, transactional_id="group-machine"))
@@ -109,6 +111,7 @@ class GroupMachine(ApiMachine):
         with expecting(type(error) if is_raised else None):
             handler = plain if form == "plain" and self.driver.has_threads else coroutine
             self.call(self.consumer.process, handler, on_error=on_error)
+        self.awaits_transaction = False
         again = [failing] if error and on_error == "retry" else []
         assert seen == [*range(self.position, failing + 1), *([] if is_raised else [*again, failing + 1])]
         self.done = self.position = failing if is_raised else failing + 2
@@ -139,10 +142,10 @@ class GroupMachine(ApiMachine):
     @rule(is_clean=st.booleans())
     def reopen(self, is_clean):
         self.driver.leave(self.consumer, None if is_clean else KeyError())
-        if not self.is_transactional:
+        if not self.is_transactional and (is_clean or not self.awaits_transaction):
             self.committed = self.position if is_clean else self.done
         self.done = self.position = self.committed
-        self.is_transactional = False
+        self.is_transactional, self.awaits_transaction = False, True
         self.driver.enter(self.consumer)
         self.eventually(lambda: self.call(self.consumer.position, 0) if self.consumer.assignment else None, self.done)
 

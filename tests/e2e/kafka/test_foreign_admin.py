@@ -28,7 +28,7 @@ def test_it_administers_topics_and_groups(start: Start, kind: str) -> None:
     member.commit(member.read(7))
     member.leave()
     assert group in client.ask("groups")
-    assert client.ask("committed", group=group, topic=topic, partitions=[0, 1, 4]) == [5, 5, None]
+    assert client.ask("committed", group=group, topic=topic, partitions=[0, 1, 4]) == [5, 5, 0]  # a stored start
     if kind != "aiokafka":  # It cannot delete groups.
         client.ask("forget", group=group)
         until(lambda: client.ask("groups"), lambda found: group not in found)
