@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
 
 from logcluster.api.transaction_participant_service import TransactionParticipantServicer
 from logcluster.api.transaction_service import TransactionCoordinatorServicer, TransactionServicer
@@ -24,6 +23,7 @@ from logcluster.broker.requests.transactions import PreparedRequests, Transactio
 from logcluster.config.sections import TransactionsSection
 from logcluster.core.coordinators.transactions.coordinator import TransactionCoordinator
 from logcluster.core.coordinators.transactions.requests import TransactionSettings
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.metrics.transaction_sources import TransactionSource
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
@@ -39,8 +39,6 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2_grpc as internal
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2_grpc
 from logcluster.wire.transaction_records import TransactionRecordCodec
-
-REFUSALS_FEATURE_LEVEL: Final = 5
 
 
 class Transactions(Component):
@@ -125,7 +123,7 @@ class Transactions(Component):
 
     async def report_refusals(self, report: RefusalReport, *, timeout_ms: int) -> None:
         """See `ReportRefusals`. Coordinators of release 0.14.0 do not know the request."""
-        if self._context.image().feature_level >= REFUSALS_FEATURE_LEVEL and self.topic.exists:
+        if self._context.image().feature_level >= FEATURE_LEVEL_MAX and self.topic.exists:
             await self._client.report_refusals(report, local=self.host.note_refusals, timeout_ms=timeout_ms)
 
     def requests(self) -> TransactionRequests:

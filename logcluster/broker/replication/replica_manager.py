@@ -31,6 +31,7 @@ from logcluster.broker.replication.role_events import log_directory_failed, log_
 from logcluster.broker.replication.streams import LeaderStreams
 from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.config import NodeConfig
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.producer_budget import ProducerBudget
@@ -47,8 +48,6 @@ from logcluster.runtime.turn_end import TurnEnd
 from logcluster.storage.log_manager import LogManager
 
 CLOSING_THREADS_MAX: Final = 8
-DELETION_REPORTS_FEATURE_LEVEL: Final = 5
-"""Followers of release 0.14.0 do not confirm deletions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -336,7 +335,7 @@ class ReplicaManager:
         offset = replica.start_offset
         await leadership.when_start_committed()
         steps = [partial(self.sync_log_start, replica)]
-        if self.image.feature_level >= DELETION_REPORTS_FEATURE_LEVEL:
+        if self.image.feature_level >= FEATURE_LEVEL_MAX:  # followers of 0.14.0 do not confirm deletions
             steps.append(partial(leadership.replicate_deletion, offset))
         # ablation deletion-is-replicated: skip
         await together(*steps)
