@@ -164,7 +164,7 @@ class DeadLetters:
                 async for letter in letters:
                     yield letter
 
-    async def redrive(
+    async def redrive(  # noqa: PLR0913
         self,
         group: str,
         *,
@@ -172,6 +172,7 @@ class DeadLetters:
         topic: str | None = None,
         only_group: bool = False,
         to: str | None = None,
+        allow_loss: bool = False,
         rate: float | None = None,
         dry_run: bool = False,
         on_progress: OnProgress | None = None,
@@ -181,8 +182,7 @@ class DeadLetters:
         """Send undecided dead letters back to their original partitions, each exactly once.
 
         The copies have no history headers, but get a `dlq.redrive-count` header. Every group that reads the topic
-        receives them. A dead letter is sent only to a topic that its group reads or that `where` names. In a
-        compacted topic, a copy replaces any newer value of its key.
+        receives them. A dead letter is sent only to a topic that its group reads or that `where` names.
 
         Dead letters that are written during the call are not included. After an interruption, call this method again to
         continue.
@@ -200,6 +200,8 @@ class DeadLetters:
             only_group: For a queue, redeliver the original record to this group only, without writing a copy. The
                 original must still be in the log. After an interruption, up to 500 records may be delivered twice.
             to: An existing topic to write to instead of the original one. Cannot be combined with `only_group`.
+            allow_loss: Also write to compacted topics, where a copy replaces any newer value of its key. By default,
+                such dead letters are left, as are those with a key if the caller may not read the topic's settings.
             rate: The maximum number of dead letters per second. By default, there is no limit.
             dry_run: Only count the dead letters, and list the other groups that would receive them.
             on_progress: A function that receives the receipt so far after each transaction.
@@ -229,7 +231,14 @@ class DeadLetters:
 
         async def settle(source: str | LetterQueue, report: OnProgress | None) -> DeadLetterReceipt:
             work = DeadLetterJob(
-                admin, self._context.clock, "redriven", rate=rate, on_progress=report, only_group=requeues, to=to
+                admin,
+                self._context.clock,
+                "redriven",
+                rate=rate,
+                on_progress=report,
+                only_group=requeues,
+                to=to,
+                allow_loss=allow_loss,
             )
             work.limit(select, should_stop)
             if to is None:

@@ -143,6 +143,12 @@ async def redrive(
             help="Write the copies to this existing topic or queue, such as a retry topic, instead of the source.",
         ),
     ] = None,
+    allow_loss: Annotated[
+        bool,
+        typer.Option(
+            "--allow-loss", help="Also write to compacted topics, where a copy replaces newer values of its key."
+        ),
+    ] = False,
     yes: YesOption = False,
     rate: Annotated[
         float | None,
@@ -155,9 +161,9 @@ async def redrive(
     By default, a copy of each record is written to its source partition, where every reader of the topic receives it.
     The source topic must be one that the group reads, or be named with `--where topic=NAME`.
 
-    Before writing copies, the command lists the other groups that will receive them (those that you may describe),
-    MQTT topics, and compacted topics, in which a copy replaces newer values of its key. On a terminal, it then asks for
-    confirmation. Afterwards it reports how many dead letters went to each topic, and why any
+    Before writing copies, the command lists the other groups that will receive them (those that you may describe) and
+    MQTT topics. On a terminal, it then asks for confirmation. Without --allow-loss, it writes no copy to a compacted
+    topic. Afterwards it reports how many dead letters went to each topic, and why any
     were skipped. Skipped dead letters stay, and do not change the exit code; with `-o json`, `left` counts them.
 
     If the command is interrupted, run it again to continue. No copy is written twice; with --only-group, up to 500
@@ -173,7 +179,14 @@ async def redrive(
         name, chosen = await resolve(client, queue, has_letters=True), await _filters(client, where)
         group, topic, to = name.group, await resolve_topic(client, topic), await resolve_topic(client, to)
         send = partial(
-            client.dead_letters.redrive, group, where=chosen, topic=topic, only_group=only_group, to=to, rate=rate
+            client.dead_letters.redrive,
+            group,
+            where=chosen,
+            topic=topic,
+            only_group=only_group,
+            to=to,
+            rate=rate,
+            allow_loss=allow_loss,
         )
         preview = select = None
         if dry_run or not only_group:

@@ -62,6 +62,7 @@ class DeadLetterJob:
         on_progress: OnProgress | None,
         only_group: bool = False,
         to: str | None = None,
+        allow_loss: bool = False,
     ) -> None:
         if rate is not None and not rate > 0:
             raise InvalidRequest(f"rate must be a positive number of dead letters per second, not {rate!r}")
@@ -69,6 +70,7 @@ class DeadLetterJob:
         self.how: Settled = how
         self.only_group = only_group
         self.to = to
+        self._allow_loss = allow_loss
         self._can_mark = False
         self.targets: RedriveTargets | None = None
         self._destinations = Destinations(admin, to)
@@ -108,6 +110,8 @@ class DeadLetterJob:
             obstacle = await self.targets.obstacle(letter.history)
         if obstacle is None and self.writes_copies:
             obstacle = await self._destinations.route_obstacle(letter)
+        if obstacle is None and self.writes_copies and not self._allow_loss:
+            obstacle = await self._destinations.compaction_obstacle(letter)
         if obstacle is not None:
             self.leave(obstacle)
         return obstacle is None

@@ -141,7 +141,8 @@ async def test_letters_that_cannot_go_back_are_counted_and_explained(client, vis
         page = await visitor.get("/queues/partly/dead-letters/send-back", params={"to": topic})
         assert (page.status_code in (400, 404), problem.lower() in text_of(page).lower()) == (True, True), text_of(page)
     await client.admin.create_topic("table", partitions=1, config={"cleanup.policy": "compact"})
-    assert "in compacted topics: table" in (await preview(visitor, "partly", "?to=table")).text
+    shown = await preview(visitor, "partly", "?to=table")
+    assert "in compacted topics: table" in shown.text and "Allow copies to replace newer values" in shown.text
     shown = await preview(visitor, "partly", "?to=later")
     assert "compacted" not in shown.text
     assert (await shown.confirm(visitor, way="everyone")).status_code == 400

@@ -164,7 +164,7 @@ def test_the_properties_of_other_protocols_are_decoded(letters: FakeLetters) -> 
 
 def test_sending_back_gives_a_receipt(letters: FakeLetters) -> None:
     result = run("redrive", "workers", "--where", "error=Timeout", "--rate", "2.5")
-    options = {"where": {"error": "Timeout"}, "only_group": False, "to": None, "rate": 2.5}
+    options = {"where": {"error": "Timeout"}, "only_group": False, "to": None, "rate": 2.5, "allow_loss": False}
     assert letters.calls == [
         ("redrive", "workers", {**options, "topic": None, "dry_run": True}),
         ("redrive", "workers", {**options, "topic": None, "dry_run": False}),

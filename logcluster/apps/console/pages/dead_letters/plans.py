@@ -193,6 +193,7 @@ class Settlement:
     plan: Plan
     way: Way
     rate: int | None
+    allow_loss: bool = False
     receipt: DeadLetterReceipt | None = None
 
     @property
@@ -256,6 +257,7 @@ async def settle(client: Client, job: Job[Settlement]) -> Literal["done", "stopp
             topic=choice.topic,
             only_group=settlement.way == "group",
             to=settlement.plan.to,
+            allow_loss=settlement.allow_loss,
             rate=settlement.rate,
             select=select,
             on_progress=on_progress,

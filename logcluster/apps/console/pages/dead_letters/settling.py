@@ -182,7 +182,8 @@ async def start(ctx: Context, job_id: str) -> Response:
         way = next((way for way, one in plan.outlooks.items() if way == ctx.form.text("way") and one.count), None)
         if way is None:
             raise InvalidInput("choose where to send the dead letters", hint="go back to the preview", field="way")
-        settlement = Settlement(plan=plan, way=way, rate=ctx.form.integer("rate", low=1, high=RATE_MAX))
+        rate = ctx.form.integer("rate", low=1, high=RATE_MAX)
+        settlement = Settlement(plan=plan, way=way, rate=rate, allow_loss="allow_loss" in ctx.form)
         try:
             job = state.jobs.start(job_id, settlement, partial(settle, ctx.client), resource=plan.choice.topic)
         except JobRefused as refusal:
