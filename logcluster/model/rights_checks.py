@@ -291,6 +291,23 @@ def check_quota(key: QuotaKey, name: str, value: float | None) -> None:
         raise InvalidRequest(f"{name} must be a finite number greater than 0, not {value}")
 
 
+def check_new_quota(key: QuotaKey, name: str, value: float | None) -> None:
+    """Check a quota that somebody sets or removes. Beyond `check_quota`, a new one must not merely seem to match.
+
+    Raises:
+        InvalidRequest: as `check_quota`, or a name has an asterisk, which would be taken literally.
+    """
+    check_quota(key, name, value)
+    for part in () if value is None else filter(None, key):
+        if part == ANY or _is_pattern(part, Permission.DENY):  # like a denial, a quota without a match fails open
+            raise InvalidRequest(
+                f"the * in the name {abbreviated(part)!r} is not a wildcard",
+                hint="omit the *: a prefix matches all topics that start with it"
+                if key.topic_prefix
+                else "name one user or client id, or set the default quota",
+            )
+
+
 def check_fingerprint(fingerprint: str) -> None:
     """Check that it is one of a certificate.
 

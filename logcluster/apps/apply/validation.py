@@ -341,7 +341,7 @@ def _entity(node: Node, key: str) -> str:
 
 def _check_quota(key: QuotaKey, name: str, value: float, line: int) -> None:
     try:
-        rights_checks.check_quota(key, name, value)
+        rights_checks.check_new_quota(key, name, value)
     except LogClusterError as error:
         # The API's hint is about empty names, which are '*' here.
         is_about_entity = error.facts.get("reason") == WRONG_QUOTA_ENTITY

@@ -74,6 +74,7 @@ from logcluster.model.rights_checks import (
     check_acl,
     check_fingerprint,
     check_new_acl,
+    check_new_quota,
     check_quota,
     check_role,
     check_user_name,
@@ -318,7 +319,7 @@ class Rights:
         added = 0
         spellings = {quota_key(key): key for key in quotas}
         for given, name, value in request.changes:
-            check_quota(given, name, value)
+            check_new_quota(given, name, value)
             key = self._rights.resolved_entity(given)
             if key != given and name in quotas.get(given, {}):  # stored by release 0.2.0, without effect
                 records[given, name] = QuotaRecord(key=given, name=name, value=None)
