@@ -94,7 +94,6 @@ GROUPS_PER_REQUEST_MAX: Final = 1_000
 OFFSETS_PER_REQUEST_MAX: Final = 100_000
 GROUP_ID_BYTES_MAX: Final = 255
 GROUP_MEMBERS_MAX: Final = 1_000
-GROUP_EVENTS_MAX: Final = 200
 CLASSIC_METADATA_BYTES_MAX: Final = 640 * KIB
 """What all members of one classic group say of themselves; a generation is one batch of the coordinator."""
 OFFSET_METADATA_BYTES_MAX: Final = 4 * KIB

@@ -201,10 +201,7 @@ async def test_a_queue_policy_stores_only_the_edited_fields(cluster, visitor, ad
     async def overrides():
         return {key: one.value for key, one in (await admin.describe_group_config(ODD)).items() if not one.is_default}
 
-    assert {key for labels in SECTIONS.values() for key in labels} == set(GROUP_CONFIG_KEYS) - {
-        "queue.idle.expired.max",
-        "queue.paused",
-    }
+    assert {key for labels in SECTIONS.values() for key in labels} == set(GROUP_CONFIG_KEYS) - {"queue.paused"}
     await admin.alter_group_config(ODD, {"queue.delivery.count.limit": 3, "queue.retry.backoff.ms": 5_000})
     page = await visitor.get(f"/queues/{quote(ODD, safe='')}/policy")
     await admin.alter_group_config(ODD, {"queue.delivery.count.limit": 4})

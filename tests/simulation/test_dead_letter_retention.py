@@ -6,8 +6,12 @@ import pytest
 from support.sim import backups
 from support.sim.consuming_scene import play
 
+from logcluster.apps.backup.state.settings import SettingsRestore
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
 from logcluster.core.metadata.config_keys import DAY_MS
+from logcluster.core.metadata.group_config import queue_policy
+from logcluster.core.metadata.records import GroupConfigRecord
+from logcluster.model.errors import InvalidConfig
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.workload.routing.workload import CALLER
 
@@ -56,12 +60,16 @@ def test_a_dead_letter_topic_that_a_user_has_created_keeps_its_letters(topic, cl
     backups.play(script)
 
 
-def test_the_deprecated_limit_on_expired_records_drops_none():
+def test_the_removed_limit_on_expired_records_is_refused_and_a_stored_one_is_ignored():
+    key = "queue.idle.expired.max"
+
     async def script(_world, client):
-        await client.admin.create_topic("t", partitions=1, config={"queue.group": "g"})
-        await client.admin.alter_group_config("g", {"queue.idle.expired.max": 2})
-        await backups.send(client, "t", [b"job"] * 6, ttl_ms=10_000)
-        await asyncio.sleep(20)
-        assert (await client.dead_letters.groups())[0].undecided_count == 6
+        with pytest.raises(InvalidConfig) as refusal:
+            await client.admin.alter_group_config("g", {key: 2})
+        assert "queue.expired.action=drop" in refusal.value.hint
+        stored = [GroupConfigRecord(group="g", key=name, value="2") for name in (key, "queue.delivery.count.limit")]
+        assert (await SettingsRestore(client._open(), stored).run())["group_settings"] == 1
+        await SettingsRestore(client._open(), [GroupConfigRecord(group="g", key=key, value=None)]).run()
+        assert queue_policy({key: "2"}) == queue_policy({})
 
     backups.play(script)

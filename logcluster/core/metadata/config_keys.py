@@ -18,6 +18,10 @@ from logcluster.model.errors import InvalidConfig, InvalidRequest
 from logcluster.model.units import parse_duration_ms, parse_size_bytes
 
 HOUR_MS: Final = 60 * 60 * 1000
+REMOVED_GROUP_KEYS: Final = {
+    "queue.idle.expired.max": "expired records become dead letters; to discard them, set queue.expired.action=drop"
+}
+"""Settings that earlier releases may have stored, with what replaces them."""
 DAY_MS: Final = 24 * HOUR_MS
 INT64_MAX: Final = 2**63 - 1
 _CACHED_TEXT_MAX: Final = 16 * 1024 * 1024
@@ -162,6 +166,8 @@ def unit_hint(name: str, text: str) -> str:
 
 def unknown_key(keys: Mapping[str, ConfigKey], owner: str, name: str) -> InvalidConfig:
     """Return the error for an unknown setting. Its hint has the closest name and the command that lists all names."""
+    if owner == "group" and name in REMOVED_GROUP_KEYS:
+        return InvalidConfig(f"the group setting {name!r} was removed", hint=REMOVED_GROUP_KEYS[name], key=name)
     command = "queue policy show GROUP" if owner == "group" else "topic describe TOPIC"
     hint = f"`logcluster {command}` lists the settings"
     is_misspelled = bool(get_close_matches(name, keys, n=1, cutoff=0.9))

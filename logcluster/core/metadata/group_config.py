@@ -13,7 +13,6 @@ from typing import Any, Final, Literal
 
 from logcluster.core.metadata.config_keys import (
     DAY_MS,
-    INT64_MAX,
     ConfigKey,
     Parser,
     boolean,
@@ -84,9 +83,9 @@ def _dead_letter_topic(text: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupConfigKey(ConfigKey):
-    """One setting of a group, and the field of `QueuePolicy` that it fills, if any."""
+    """One setting of a group, and the field of `QueuePolicy` that it fills."""
 
-    field: str | None
+    field: str
 
 
 GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
@@ -129,13 +128,6 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             default="dead-letter",
             parse=choice("dead-letter", "drop", "route"),
             description="What happens to a record that expires before it is processed. See queue.end.action.",
-        ),
-        GroupConfigKey(
-            name="queue.idle.expired.max",
-            field=None,
-            default="10000",
-            parse=integer(0, INT64_MAX),
-            description="Deprecated, and has no effect. To discard expired records, set queue.expired.action=drop.",
         ),
         GroupConfigKey(
             name="queue.in.flight.max",
@@ -236,10 +228,9 @@ def queue_policy(config: Mapping[str, str]) -> QueuePolicy:
 @settings_cache(1024)
 def _parsed(config: tuple[tuple[str, str], ...]) -> QueuePolicy:
     values: dict[str, Any] = {
-        field: parse_value(GROUP_CONFIG_KEYS, "group", name, text)
+        GROUP_CONFIG_KEYS[name].field: parse_value(GROUP_CONFIG_KEYS, "group", name, text)
         for name, text in config
         if name in GROUP_CONFIG_KEYS  # not of another version: what is committed must not stop this node
-        and (field := GROUP_CONFIG_KEYS[name].field)
     }
     values["errors"] = dict(values.get("errors", ()))
     return QueuePolicy(**values)

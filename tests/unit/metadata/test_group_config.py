@@ -18,7 +18,7 @@ from logcluster.model.queues import QueuePolicy
 def test_the_defaults_are_those_of_the_policy():
     defaults = {name: key.default for name, key in GROUP_CONFIG_KEYS.items()}
     assert queue_policy(defaults) == queue_policy({}) == QueuePolicy()
-    settable = {key.field for key in GROUP_CONFIG_KEYS.values() if key.field}
+    settable = {key.field for key in GROUP_CONFIG_KEYS.values()}
     assert settable | {"default_priority", "returns_failed"} == set(QueuePolicy.__dataclass_fields__)
 
 

@@ -10,6 +10,7 @@ from logcluster.apps.backup.state.sections import ReadSection, read_metadata, re
 from logcluster.core.coordinators.groups.records import OffsetRecord
 from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.queues.records import StateRecord
+from logcluster.core.metadata.config_keys import REMOVED_GROUP_KEYS
 from logcluster.core.metadata.group_config import dead_letter_topic, parking_topic, queue_policy
 from logcluster.core.metadata.records import GroupConfigRecord, MetadataRecord
 from logcluster.model.ids import TopicId
@@ -21,7 +22,7 @@ def group_settings(records: Iterable[MetadataRecord]) -> dict[str, dict[str, str
     """The settings in these records, by group."""
     groups: dict[str, dict[str, str]] = {}
     for record in records:
-        if isinstance(record, GroupConfigRecord) and record.value is not None:
+        if isinstance(record, GroupConfigRecord) and record.value is not None and record.key not in REMOVED_GROUP_KEYS:
             groups.setdefault(record.group, {})[record.key] = record.value
     return groups
 

@@ -6,6 +6,7 @@ from collections.abc import Container, Mapping, Sequence
 
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.context import Context
+from logcluster.core.metadata.config_keys import REMOVED_GROUP_KEYS
 from logcluster.core.metadata.records import GroupConfigRecord, MetadataRecord, NodeSettingRecord
 from logcluster.core.metadata.topic_defaults import TOPIC_KEYS, defaults_in
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
@@ -28,7 +29,7 @@ class SettingsRestore:
         self._groups: dict[str, admin_pb2.AlterGroupConfigRequest] = {}
         self._cluster = admin_pb2.AlterSettingsRequest()
         for record in records:
-            if isinstance(record, GroupConfigRecord):
+            if isinstance(record, GroupConfigRecord) and record.key not in REMOVED_GROUP_KEYS:
                 empty = admin_pb2.AlterGroupConfigRequest(group=record.group)
                 _add(self._groups.setdefault(record.group, empty), record)
             elif isinstance(record, NodeSettingRecord):
