@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from logcluster.check.checker import check
-from logcluster.check.exemptions import TOLERATED, without_topics
+from logcluster.check.exemptions import without_topics
 from logcluster.check.history import (
     Event,
     HistoryFormatError,
@@ -27,7 +27,7 @@ from logcluster.check.report import Report
 
 KILLED: Final = "the client process ended before the outcome was known"
 INCIDENTS: Final = frozenset({"crash", "internal_error", "undrained", "wrong_totals"})
-LOSSES: Final = frozenset({"lost-write", "unseen", "lost-on-node"})
+LOSSES: Final = frozenset({"lost-write", "unseen", "lost-on-node", "stale-list-offsets"})
 """What a run beyond the promised faults may find: data may be gone; what is served is never wrong."""
 
 
@@ -169,7 +169,7 @@ def check_history(
         expected: names that are never tolerated: what a safeguard prevents that was switched off.
         unavailability_max_ms, realtime_lag_max_ms: None measures only.
     """
-    names = TOLERATED | frozenset(tolerated) | (frozenset() if is_promised else LOSSES)
+    names = frozenset(tolerated) | (frozenset() if is_promised else LOSSES)
     options = CheckOptions(
         drain_required=is_promised,
         tolerated=names - frozenset(expected),

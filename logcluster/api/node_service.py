@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import grpc
 
+from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.model.errors import InconsistentClusterId
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb, controller_pb2_grpc, raft_pb2
 
@@ -29,6 +30,7 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
         has_controller: returns whether this node is a broker that is certainly not fenced.
         clocks: reads the node's clocks; None if it does not take part in the cluster time.
         exchange: see `PeerWatch.exchange`.
+        metadata: returns the image that the node's broker has applied, and the last index in its voter's log.
     """
 
     def __init__(
@@ -43,7 +45,9 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
         has_controller: Callable[[], bool] = lambda: False,
         clocks: Callable[[], pb.NodeClocks] | None = None,
         exchange: Callable[[pb.NodeReport], pb.NodeReport] | None = None,
+        metadata: Callable[[], tuple[MetadataImage, int]] = lambda: (EMPTY, 0),
     ) -> None:
+        self._metadata = metadata
         self._exchange = exchange
         self._clocks = clocks
         self._has_controller = has_controller
@@ -66,6 +70,8 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
             report = self._exchange(request.report)
             return pb.ProbeResponse(node_id=self._node_id, report=report, padding=request.padding)
         view = self._controller()
+        image, log_offset = self._metadata()
+        own = image.brokers.get(self._node_id)
         return pb.ProbeResponse(
             node_id=self._node_id,
             cluster_id=self._cluster_id,
@@ -77,4 +83,6 @@ class NodeServicer(controller_pb2_grpc.NodeServiceServicer):
             is_controller=self._voters is not None,
             has_controller=self._has_controller(),
             clocks=None if self._clocks is None else self._clocks(),
+            applied_offset=image.offset if own is not None and own.incarnation_id == self._incarnation_id else -1,
+            log_offset=log_offset,
         )

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any
 
 from logcluster.check.history import Event
-
-TOLERATED: Final = frozenset({"stale-list-offsets"})
-"""A leader that was cut off may name the end that it knew, in the moment before it notices that another may lead."""
 
 
 def without_topics(events: Iterable[Event], topics: Collection[str]) -> list[Event]:

@@ -14,6 +14,7 @@ from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.peer_connections import PeerConnections
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.replication.follower_reads import FollowerReads
+from logcluster.broker.replication.leader_proofs import LeaderProofs
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.audit import Refusals
@@ -84,6 +85,16 @@ class ContextBuilder:
             stack.push_async_callback(peer_connections.close)
             broker.loader.subscribe(peer_connections)
         self._quorum: NodeQuorum = NodeQuorum(environment, stack, broker=broker, channels=self._channels)
+        self._proofs = LeaderProofs(
+            broker.loader,
+            cluster_id=environment.config.cluster.id,
+            voters=self._quorum.known_voters,
+            may_be_replaced=self._may_be_replaced,
+            channels=self._channels,
+            clock=environment.clock,
+        )
+        stack.push_async_callback(self._proofs.close)
+        broker.loader.subscribe(self._proofs)
 
     def build(self, components: Components, *, facts: Callable[[], NodeFacts]) -> NodeContext:
         """Build authentication, authorization and the request handlers, and return the context."""
@@ -174,7 +185,7 @@ class ContextBuilder:
             shared_connections=shared_connections(environment.settings),
             produce=produce,
             fetch=self._fetch_handler(turns, access, pools),
-            offsets=OffsetRequests(broker.replicas, disk=disk, access=access, may_be_replaced=self._may_be_replaced),
+            offsets=OffsetRequests(broker.replicas, disk=disk, access=access, confirm=self._proofs.confirm),
             admin=admin,
             forwarder=self._forwarder(produce),
             add_to_transaction=link,

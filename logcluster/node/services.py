@@ -111,6 +111,7 @@ class InternalServices(Component):
             has_controller=lambda: not context.lifecycle.may_be_fenced(),
             clocks=None if keeper is None else keeper.clocks,
             exchange=None if health is None else health.peers.exchange,
+            metadata=lambda: (context.image(), 0 if raft is None else raft.last_log_index),
         )
         server.add_internal(controller_pb2_grpc.add_NodeServiceServicer_to_server, probes)
         add_replication_service(ReplicationServicer(context.replicas), server.lane)

@@ -18,7 +18,6 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal, get_args
 
 from logcluster.check.checker import check
-from logcluster.check.exemptions import TOLERATED
 from logcluster.check.history import Event, Recorder
 from logcluster.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
 from logcluster.check.registry import CheckOptions
@@ -79,6 +78,7 @@ LOSSES: Final = frozenset(
         "lost-write",
         "unseen",
         "lost-on-node",
+        "stale-list-offsets",
         "repeat-appended",
         "commit-lost",
         "commit-went-back",
@@ -559,7 +559,7 @@ def _judge(parts: _Parts, options: RunOptions) -> None:
     for finding in parts.workload.findings:
         if finding not in parts.findings and (is_promised or finding.name not in LOSSES):
             parts.findings.append(finding)
-    tolerated = TOLERATED if is_promised else TOLERATED | LOSSES
+    tolerated = frozenset[str]() if is_promised else LOSSES
     if options.ablation is not None:
         tolerated -= ablations.ABLATIONS[options.ablation].expected
     events = parts.workload.checked_events(is_drained=is_promised)

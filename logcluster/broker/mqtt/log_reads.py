@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, MqttEnvironment
+from logcluster.broker.replication.leader_proofs import Inquiry
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.core.metadata.registrations import BrokerRegistration
@@ -107,7 +109,7 @@ class LogReads:
 
     async def serve(self, request: pb.ReadMqttLogRequest) -> pb.ReadMqttLogResponse:
         """Handle a request. Errors are per partition. Cancellation: atomic."""
-        response = pb.ReadMqttLogResponse()
+        response, inquiry = pb.ReadMqttLogResponse(), Inquiry()
         items: list[tuple[pb.MqttLogPosition, FetchPartition]] = []
         for position in request.positions:
             try:
@@ -117,7 +119,8 @@ class LogReads:
                     response.parts.add(position=position, next_offset=start)
                 elif request.finds_ends or position.offset < 0:
                     wanted = Position.LATEST if request.finds_ends else -position.offset
-                    offset = await self._find(item, wanted, is_committed_only=not request.includes_open_transactions)
+                    is_committed_only = not request.includes_open_transactions
+                    offset = await self._find(item, wanted, is_committed_only=is_committed_only, inquiry=inquiry)
                     response.parts.add(position=position, next_offset=offset)
                 else:
                     items.append((position, item))
@@ -150,13 +153,21 @@ class LogReads:
             is_committed_only=True,
         )
 
-    async def _find(self, item: FetchPartition, wanted: Position | int, *, is_committed_only: bool = True) -> int:
+    async def _find(
+        self,
+        item: FetchPartition,
+        wanted: Position | int,
+        *,
+        is_committed_only: bool = True,
+        inquiry: Inquiry | None = None,
+    ) -> int:
+        find = partial(self._offsets.find, THIS_NODE, item, inquiry=inquiry)
         # The end comes first, so that no record is skipped that arrives during the search.
-        end = (await self._offsets.find(THIS_NODE, item, Position.LATEST, is_committed_only=is_committed_only)).offset
+        end = (await find(Position.LATEST, is_committed_only=is_committed_only)).offset
         assert end is not None
         if wanted is Position.LATEST:
             return end
-        found = (await self._offsets.find(THIS_NODE, item, wanted, is_committed_only=True)).offset
+        found = (await find(wanted, is_committed_only=True)).offset
         return end if found is None else found
 
     async def _add(

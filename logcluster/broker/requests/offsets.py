@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from enum import Enum, auto
 from typing import NamedTuple
 
-from logcluster.broker.replication.isolation import refuse_idle_reader
+from logcluster.broker.replication.leader_proofs import Inquiry
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.reads import (
     find_by_timestamp,
@@ -17,7 +17,7 @@ from logcluster.broker.requests.partitions import NamesPartition, PartitionFinde
 from logcluster.model.caller import Caller
 from logcluster.model.epochs import EpochEnd
 from logcluster.model.errors import OffsetNotAvailable
-from logcluster.model.ids import TopicIdPartition
+from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.runtime.disk import DiskExecutor
 
 
@@ -52,7 +52,7 @@ class OffsetRequests:
     """Looks up offsets in the partitions that this broker leads.
 
     Args:
-        may_be_replaced: whether there are signs that another broker has taken over a partition.
+        confirm: see `LeaderProofs.confirm`. None if no other broker can lead.
     """
 
     def __init__(
@@ -61,9 +61,9 @@ class OffsetRequests:
         *,
         disk: DiskExecutor,
         access: Access,
-        may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False,
+        confirm: Callable[[Leadership, Inquiry], Awaitable[None]] | None = None,
     ) -> None:
-        self._may_be_replaced = may_be_replaced
+        self._confirm = confirm
         self._partitions = partitions
         self._disk = disk
         self._access = access
@@ -76,12 +76,14 @@ class OffsetRequests:
         *,
         leader_epoch: int | None = None,
         is_committed_only: bool = False,
+        inquiry: Inquiry | None = None,
     ) -> FoundOffset:
         """Find an offset by its position, or that of the first record at or after a time in ms. Cancellation: atomic.
 
         Args:
             leader_epoch: in which the caller believes; None: any.
             is_committed_only: look no further than the last stable offset.
+            inquiry: shared by the partitions of a request, so that they wait for other nodes only once.
 
         Raises:
             OffsetNotAvailable: this leader does not know yet all that was committed before it.
@@ -104,16 +106,13 @@ class OffsetRequests:
                 return FoundOffset(remote.end_offset - 1, None, remote.last_leader_epoch)
             offset = remote.end_offset
         elif wanted is Position.LATEST:
-            offset = self._latest(leadership, is_committed_only=is_committed_only)
+            await self._confirm_end(leadership, inquiry)
+            offset = leadership.state.latest_offset()
+            if is_committed_only:
+                offset = partition.replica.last_stable_offset
         else:
-            end_offset = partition.replica.last_stable_offset if is_committed_only else partition.high_watermark
-            if wanted is Position.MAX_TIMESTAMP:
-                found = await find_max_timestamp(partition.replica, self._disk, end_offset=end_offset)
-            else:
-                found = await find_by_timestamp(partition.replica, wanted, self._disk, end_offset=end_offset)
+            found = await self._search(leadership, wanted, inquiry, is_committed_only=is_committed_only)
             if found is None:
-                if partition.high_watermark < leadership.state.epoch_start_offset:
-                    raise OffsetNotAvailable(high_watermark=partition.high_watermark)
                 return FoundOffset()
             offset, timestamp_ms = found
         if offset < log.log_start_offset:
@@ -121,11 +120,25 @@ class OffsetRequests:
         epoch = log.leader_epochs.epoch_at(offset)
         return FoundOffset(offset, timestamp_ms, leadership.leader_epoch if epoch is None else epoch)
 
-    def _latest(self, leadership: Leadership, *, is_committed_only: bool) -> int:
-        if self._may_be_replaced(leadership.replica.topic_id_partition):
-            refuse_idle_reader(leadership)  # a reader that stops at this end would miss acknowledged records
-        offset = leadership.state.latest_offset()
-        return leadership.replica.last_stable_offset if is_committed_only else offset
+    async def _search(
+        self, leadership: Leadership, wanted: Position | int, inquiry: Inquiry | None, *, is_committed_only: bool
+    ) -> TimestampOffset | None:
+        replica, high_watermark = leadership.replica, leadership.replica.high_watermark
+        end_offset = replica.last_stable_offset if is_committed_only else high_watermark
+        if isinstance(wanted, int):
+            found = await find_by_timestamp(replica, wanted, self._disk, end_offset=end_offset)
+        else:
+            found = await find_max_timestamp(replica, self._disk, end_offset=end_offset)
+        if found is None and high_watermark < leadership.state.epoch_start_offset:
+            raise OffsetNotAvailable(high_watermark=high_watermark)
+        if found is None or wanted is Position.MAX_TIMESTAMP:
+            await self._confirm_end(leadership, inquiry)
+        return found
+
+    async def _confirm_end(self, leadership: Leadership, inquiry: Inquiry | None) -> None:
+        """A reader that stops at the end of a replaced leader would miss acknowledged records."""
+        if self._confirm is not None:
+            await self._confirm(leadership, inquiry or Inquiry())
 
     def end_of_epoch(
         self, caller: Caller, item: NamesPartition, epoch: int, *, leader_epoch: int | None = None

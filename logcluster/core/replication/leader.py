@@ -221,6 +221,11 @@ class LeaderState:
             raise OffsetNotAvailable(high_watermark=self.high_watermark, epoch_start_offset=self.epoch_start_offset)
         return self.high_watermark
 
+    @property
+    def electable_followers(self) -> list[int]:
+        """The followers that a clean election can choose. Below the minimum ISR, any may be eligible."""
+        return list(self._remotes) if self.is_under_min else [remote.broker_id for remote in self._in_sync_remotes]
+
     def replicas_lacking_deletion(self, offset: int, *, includes_eligible: bool = True) -> list[int]:
         """The followers that could lead or serve readers, and have not confirmed a deletion.
 

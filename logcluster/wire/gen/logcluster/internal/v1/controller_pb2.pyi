@@ -130,6 +130,8 @@ class ProbeResponse(_message.Message):
     CLOCKS_FIELD_NUMBER: _builtins.int
     REPORT_FIELD_NUMBER: _builtins.int
     PADDING_FIELD_NUMBER: _builtins.int
+    APPLIED_OFFSET_FIELD_NUMBER: _builtins.int
+    LOG_OFFSET_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     cluster_id: _builtins.str
     incarnation_id: _builtins.bytes
@@ -141,6 +143,10 @@ class ProbeResponse(_message.Message):
     has_controller: _builtins.bool
     """True if the node is a broker whose heartbeats the controller answers."""
     padding: _builtins.bytes
+    applied_offset: _builtins.int
+    """The last metadata entry that the broker has applied, or -1 until that includes its registration."""
+    log_offset: _builtins.int
+    """The last entry in the voter's metadata log, committed or not."""
     @_builtins.property
     def voters(self) -> _raft_pb2.VoterSet:
         """The voters and their addresses. Set only by nodes with the controller role."""
@@ -166,10 +172,12 @@ class ProbeResponse(_message.Message):
         clocks: Global___NodeClocks | None = ...,
         report: Global___NodeReport | None = ...,
         padding: _builtins.bytes = ...,
+        applied_offset: _builtins.int = ...,
+        log_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "clocks", b"clocks", "controller_id", b"controller_id", "report", b"report", "voters", b"voters"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "clocks", b"clocks", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "directory_id", b"directory_id", "has_controller", b"has_controller", "incarnation_id", b"incarnation_id", "is_controller", b"is_controller", "node_id", b"node_id", "padding", b"padding", "report", b"report", "term", b"term", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id", "applied_offset", b"applied_offset", "clocks", b"clocks", "cluster_id", b"cluster_id", "controller_id", b"controller_id", "directory_id", b"directory_id", "has_controller", b"has_controller", "incarnation_id", b"incarnation_id", "is_controller", b"is_controller", "log_offset", b"log_offset", "node_id", b"node_id", "padding", b"padding", "report", b"report", "term", b"term", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__controller_id: _TypeAlias = _typing.Literal["controller_id"]  # noqa: Y015
     _WhichOneofArgType__controller_id: _TypeAlias = _typing.Literal["_controller_id", b"_controller_id"]  # noqa: Y015

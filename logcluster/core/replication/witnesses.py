@@ -1,0 +1,34 @@
+"""Decides whether a broker's metadata is recent enough to show that no other broker has led its partition (P3).
+
+A witness is a node that was asked after the request in question arrived. Either kind of proof is sufficient, so
+neither a failed follower nor a missing controller prevents one. No clock is involved.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+
+class Witness(NamedTuple):
+    """How far a node knows the metadata log."""
+
+    applied_offset: int | None = None
+    """By its broker. None until that has registered, because an earlier process may have known more."""
+    log_offset: int | None = None
+    """The last entry of its voter, committed or not. None if it is no voter."""
+    voters: frozenset[int] = frozenset()
+    """According to that log."""
+
+
+def covers_all_commits(applied_offset: int, witnesses: Iterable[Witness]) -> bool:
+    """Whether a majority of the voters has nothing newer. Every committed election would be in one of their logs."""
+    counts = Counter(one.voters for one in witnesses if one.log_offset is not None and one.log_offset <= applied_offset)
+    return any(2 * count > len(voters) for voters, count in counts.items())
+
+
+def possible_successors(applied_offset: int, electable: Iterable[int], witnesses: Mapping[int, Witness]) -> list[int]:
+    """The electable followers that may have learned of their election."""
+    offsets = {broker_id: witnesses.get(broker_id, Witness()).applied_offset for broker_id in electable}
+    return [broker_id for broker_id, offset in offsets.items() if offset is None or offset > applied_offset]
