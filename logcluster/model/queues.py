@@ -108,6 +108,7 @@ class QueueRecordState:
         end_reason: why delivery ended; set while the record is being dead-lettered or waits for an operator.
         expires_at_ms: the expiry time by the wall clock; 0 if the record does not expire.
         transaction: the transaction whose commit accepts the record.
+        is_rejected_on_commit: that commit rejects it instead.
         traceback: of the failure that ended the record; empty while it is still retried.
         priority: from the record's header; 0 if the queue ignored priorities when it began to track the record.
         lease: set while the record is leased. `delivery_count` does not include that delivery.
@@ -136,6 +137,7 @@ class QueueRecordState:
     owed_to: tuple[str, ...] = ()
     is_partly_routed: bool = False
     page: bytes = b""
+    is_rejected_on_commit: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -238,3 +238,33 @@ async def test_a_commit_works_during_a_rolling_upgrade(scene):
     ann, bob = await transfer(scene, 0)
     await ann.call(Tx.CommitOk, Tx.Commit())
     assert await contents(bob) == [[], [2], [3]]
+
+
+@pytest.mark.parametrize("fault", ["none", "before", "after"])
+@pytest.mark.parametrize("via", range(3))
+def test_a_rejection_belongs_to_its_transaction(via, fault, tmp_path, monkeypatch):
+    @with_pools(brokers=3)
+    async def script(scene):
+        bob = await scene.connect("bob", (via + 1) % 3)
+        for name in ("results", "letters"):
+            await bob.declare(name)
+        await bob.declare("jobs", arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "letters"})
+        ann = await transactional(scene, via)
+        for size in (1, 2):
+            assert await bob.is_stored("jobs", size)
+            assert await get(ann, "jobs", no_ack=False) == size
+        ann.send(Basic.Reject(1, requeue=False))
+        ann.send(Basic.Ack(2))
+        ann.publish("results", 3)
+        if fault == "none":
+            await ann.call(Tx.CommitOk, Tx.Commit())
+        else:
+            reached = stall_decision(scene, is_made=fault == "after")
+            ann.send(Tx.Commit())
+            await scene.world.wait(reached.is_set, timeout_ms=5_000, what="the commit reaches its decision")
+            scene.nodes[via].crash()
+        await scene.world.sleep_ms(10_000)
+        found = [await drain(bob, name) for name in ("jobs", "results", "letters")]
+        assert found == ([[1, 2], [], []] if fault == "before" else [[], [3], [1]])
+
+    script(tmp_path, monkeypatch)

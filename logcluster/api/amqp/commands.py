@@ -196,7 +196,7 @@ class Commands:
     async def _commit(self, method: Any) -> None:
         self._check_transactional()
         # If this fails, the channel is closed and its deliveries are requeued.
-        is_durable = await self.publisher.commit(self.deliveries.acknowledgements())
+        is_durable = await self.publisher.commit(self.deliveries.settlements())
         self.deliveries.commit()
         try:
             await self.deliveries.flush()

@@ -193,12 +193,12 @@ class Deliveries:
         if taken:
             self._uncommitted.append((taken, outcome))
 
-    def acknowledgements(self) -> dict[Holder, list[Delivered]]:
-        """Return what the transaction has acknowledged."""
-        by_holder: dict[Holder, list[Delivered]] = {}
+    def settlements(self) -> dict[tuple[Holder, Outcome], list[Delivered]]:
+        """Return what the transaction has acknowledged or rejected. A requeue happens even if this broker dies."""
+        by_holder: dict[tuple[Holder, Outcome], list[Delivered]] = {}
         for taken, outcome in self._uncommitted:
-            for _, (source, delivered, _) in taken if outcome == "ack" else ():
-                by_holder.setdefault(source.holder, []).append(delivered)
+            for _, (source, delivered, _) in taken if outcome != "requeue" else ():
+                by_holder.setdefault((source.holder, outcome), []).append(delivered)
         return by_holder
 
     def commit(self) -> None:

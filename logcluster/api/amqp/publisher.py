@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final
@@ -15,13 +15,13 @@ from logcluster.api.amqp.content import Incoming
 from logcluster.api.amqp.context import ConnectionContext
 from logcluster.api.amqp.errors import AmqpError, commit_failed, precondition_failed
 from logcluster.broker.cluster_clock import stamp_ms
-from logcluster.broker.relay.ports import COPY_OVERHEAD_BYTES, Confirmation, Holder
+from logcluster.broker.relay.ports import COPY_OVERHEAD_BYTES, Confirmation, Settlements
 from logcluster.core.amqp.frames import content_frames
 from logcluster.core.amqp.messages import Publication, has_expiration
 from logcluster.model.errors import DiskFull, InvalidRecord, LogClusterError, MessageTooLarge, QueueFull, ShuttingDown
 from logcluster.model.limits import MIB
 from logcluster.model.routing.entries import REPLY_QUEUE, NamedQueue
-from logcluster.model.routing.messages import Delivered, Message
+from logcluster.model.routing.messages import Message
 
 NO_ROUTE: Final = 312
 TRANSACTION_BYTES_MAX: Final = 64 * MIB
@@ -241,8 +241,8 @@ class Publisher:
         context.transaction_bytes += size_bytes
         self._uncommitted.append(_Uncommitted(incoming, publication, queues, memory_bytes))
 
-    async def commit(self, acknowledgements: Mapping[Holder, Sequence[Delivered]]) -> bool:
-        """Store the transaction's messages, and return whether its acknowledgements are stored too.
+    async def commit(self, settlements: Settlements) -> bool:
+        """Store the transaction's messages, and return whether its settlements are stored too.
 
         The channel is closed if that fails.
         """
@@ -252,25 +252,25 @@ class Publisher:
             await context.gate.wait()
             await context.session.ready()
         await self._reroute()
-        is_atomic = self._is_single_operation(sum(map(len, acknowledgements.values())))
+        is_atomic = self._is_single_operation(sum(map(len, settlements.values())))
         if is_atomic or not context.session.has_transactions:
             self._is_committing = is_atomic
             await self._commit_directly()
             self._is_committing = False
             return False
         try:
-            await self._commit_atomically(acknowledgements)
+            await self._commit_atomically(settlements)
         except LogClusterError as error:
             if isinstance(error, DiskFull):
                 context.gate.disk_was_full()
             raise commit_failed(error) from error
         return True
 
-    def _is_single_operation(self, acknowledged_count: int) -> bool:
+    def _is_single_operation(self, settled_count: int) -> bool:
         queues = list(islice((queue for entry in self._uncommitted for queue in entry.queues), 2))
         # Outside a transaction, a refused message would become a dead letter.
         has_side_effect = any(queue.options.overflow == "reject-publish-dlx" for queue in queues)
-        return len(queues) + acknowledged_count <= 1 and not has_side_effect
+        return len(queues) + settled_count <= 1 and not has_side_effect
 
     async def _reroute(self) -> None:
         """A message arrives with its commit, so it must not go to a queue that has been replaced."""
@@ -295,7 +295,7 @@ class Publisher:
         self.rollback()
         await self.stored()
 
-    async def _commit_atomically(self, acknowledgements: Mapping[Holder, Sequence[Delivered]]) -> None:
+    async def _commit_atomically(self, settlements: Settlements) -> None:
         context, unroutable = self._context, []
         queues = (queue for entry in self._uncommitted for queue in entry.queues)
         async with await context.session.begin(queues) as transaction:
@@ -308,7 +308,7 @@ class Publisher:
                     await transaction.publish(queue, message)
             if self._is_closed:
                 return
-            await transaction.commit(acknowledgements)
+            await transaction.commit(settlements)
         for incoming in unroutable:
             await context.link.unclogged()
             if not self._is_closed:

@@ -371,7 +371,7 @@ class LightHolder:
             state.requeue(self, offsets, self._host.clock.now_ms())
         self._host.touch(self._hosted)
 
-    async def accept(self, deliveries: Sequence[Delivered], transaction: TransactionIdentity) -> None:
+    async def accept(self, deliveries: Sequence[Delivered], outcome: Outcome, transaction: TransactionIdentity) -> None:
         """Nobody else can get these messages, and the queue ends with this broker, so there is nothing to store."""
 
     async def flush(self) -> None:

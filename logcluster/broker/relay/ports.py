@@ -45,8 +45,8 @@ class Holder(Protocol):
     def settle(self, deliveries: Sequence[Delivered], outcome: Outcome) -> None:
         """Report an outcome. It is retried until it is stored, or the queue is gone. A `receipt` is enough."""
 
-    async def accept(self, deliveries: Sequence[Delivered], transaction: TransactionIdentity) -> None:
-        """Make an acknowledgement part of a transaction. The holder keeps the messages until `settle`. Idempotent.
+    async def accept(self, deliveries: Sequence[Delivered], outcome: Outcome, transaction: TransactionIdentity) -> None:
+        """Make an "ack" or a "reject" part of a transaction. The holder keeps the messages until `settle`. Idempotent.
 
         Raises:
             InvalidRecordState: one of them has been requeued, because this broker was out of contact.
@@ -60,6 +60,10 @@ class Holder(Protocol):
 
     def close(self) -> None:
         """Stop deliveries and requeue every unsettled message, after the outcomes so far. `flush` waits for it."""
+
+
+Settlements: TypeAlias = Mapping[tuple[Holder, Outcome], Sequence[Delivered]]
+"""What a transaction acknowledges or rejects."""
 
 
 class Consumer(Holder, Protocol):
@@ -170,7 +174,7 @@ class Publishing(Protocol):
 
 
 class Transaction(Protocol):
-    """Messages and acknowledgements that take effect together or not at all.
+    """Messages, acknowledgements and rejections that take effect together or not at all.
 
     After a definite error, none of them ever takes effect. Only `commit` raises other errors.
     """
@@ -178,7 +182,7 @@ class Transaction(Protocol):
     async def publish(self, queue: NamedQueue, message: Message) -> None:
         """Add a message, when there is memory for it. A refusal may be raised by a later call."""
 
-    async def commit(self, acknowledgements: Mapping[Holder, Sequence[Delivered]]) -> None:
+    async def commit(self, settlements: Settlements) -> None:
         """Return when the queues have the messages. The caller must then `settle` the deliveries, to release them."""
 
     async def __aenter__(self) -> Self: ...

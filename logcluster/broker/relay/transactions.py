@@ -1,4 +1,4 @@
-"""Stores the messages and acknowledgements of one commit in a transaction of the cluster.
+"""Stores the messages, acknowledgements and rejections of one commit in a transaction of the cluster.
 
 Durable queues are ordinary participants, which the coordinator notifies. Light queues hold their messages back until
 this broker tells them the outcome, or until they have asked the coordinator for it.
@@ -7,7 +7,7 @@ this broker tells them the outcome, or until they have asked the coordinator for
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -16,7 +16,13 @@ from typing import Final, Self
 from logcluster.broker.relay.delaying import to_holding
 from logcluster.broker.relay.light_queues import LightQueues
 from logcluster.broker.relay.pacing import Pacing
-from logcluster.broker.relay.ports import COPY_OVERHEAD_BYTES, Confirmation, Holder
+from logcluster.broker.relay.ports import (
+    COPY_OVERHEAD_BYTES,
+    Confirmation,
+    Holder,
+    Outcome as DeliveryOutcome,
+    Settlements,
+)
 from logcluster.broker.relay.publishing import Epochs, Publisher
 from logcluster.broker.relay.transaction_ids import TIMEOUT_MS, TransactionIds
 from logcluster.core.relay.message_memory import memory_of
@@ -100,14 +106,14 @@ class RelayTransaction:
         if self._publisher.is_congested(queue):
             await self._publisher.room(queue)
 
-    async def commit(self, acknowledgements: Mapping[Holder, Sequence[Delivered]]) -> None:
+    async def commit(self, settlements: Settlements) -> None:
         """See `Transaction.commit`."""
         try:
             while self._writes and self._failure is None:
                 self._has_progressed.clear()
                 await self._has_progressed.wait()
             self._check()
-            await fan_out(self._accept, list(acknowledgements.items()), limit=CALLS_MAX)
+            await fan_out(self._accept, list(settlements.items()), limit=CALLS_MAX)
         except LogClusterError as error:
             raise _aborted(error) from error
         if await self._environment.ids.end(self._identity, "commit") == "abort":
@@ -125,12 +131,12 @@ class RelayTransaction:
             if isinstance(error, LogClusterError):  # a retry should find the queues as they were
                 await asyncio.wait([aborting], timeout=ABORT_WAIT_MS / 1000)
 
-    async def _accept(self, held: tuple[Holder, Sequence[Delivered]]) -> None:
-        holder, deliveries = held
+    async def _accept(self, held: tuple[tuple[Holder, DeliveryOutcome], Sequence[Delivered]]) -> None:
+        (holder, outcome), deliveries = held
         clock = self._environment.clock
         while True:
             try:
-                return await holder.accept(deliveries, self._identity)
+                return await holder.accept(deliveries, outcome, self._identity)
             except LogClusterError as error:
                 if not error.retriable or clock.monotonic_ms() >= self._deadline_ms:
                     raise

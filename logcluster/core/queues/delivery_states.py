@@ -32,6 +32,7 @@ class DeliveryHistory:
         "failure_count",
         "first_delivered_ms",
         "is_partly_routed",
+        "is_rejected_on_commit",
         "key_hash",
         "last_reason",
         "lease",
@@ -66,6 +67,7 @@ class DeliveryHistory:
         self.lease: LeaseTerm | None = None
         self.owed_to: tuple[str, ...] = ()
         self.is_partly_routed = False
+        self.is_rejected_on_commit = False
 
     @classmethod
     def load(cls, state: QueueRecordState) -> DeliveryHistory:
@@ -112,6 +114,7 @@ class DeliveryHistory:
             lease=self.lease,
             owed_to=self.owed_to,
             is_partly_routed=self.is_partly_routed,
+            is_rejected_on_commit=self.is_rejected_on_commit,
         )
 
     def is_refused(self, delivery_count: int) -> bool:

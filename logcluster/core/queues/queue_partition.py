@@ -638,7 +638,7 @@ class QueuePartitionState:
         open_count = self.transactions.count
         others = self.transactions.end(transaction, outcome, now_ms, wall_ms)
         if outcome == "commit":
-            self._counts.accepted += open_count - self.transactions.count
+            self._counts.accepted += open_count - self.transactions.count - len(others)
         for offset, settlement in others:
             lock = self._lock(Session(""), [offset], self._ended_deliveries(offset), now_ms, wall_ms)
             if settlement is None:

@@ -6,7 +6,7 @@ result, the output of only one worker is committed for each record.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks
 from logcluster.core.queues.backlog import Backlog
@@ -47,16 +47,17 @@ class TransactionalAccepts:
     def accept(self, session_id: str, settlement: Settlement, transaction: TransactionIdentity) -> list[Refusal]:
         """Accept records when a transaction is committed, whose coordinator knows that; returns those that cannot be.
 
+        With the kind "reject", the commit rejects them instead.
+
         They have been read: what is at `read_offset` or behind it comes too early.
         """
-        delivery_count = settlement.delivery_count
         return join_refusals(
-            [(offset, self._accept(session_id, offset, delivery_count, transaction)) for offset in settlement.offsets]
+            [(offset, self._accept(session_id, offset, settlement, transaction)) for offset in settlement.offsets]
         )
 
-    def _accept(self, session_id: str, offset: int, delivery_count: int, transaction: TransactionIdentity) -> str:
+    def _accept(self, session_id: str, offset: int, settlement: Settlement, transaction: TransactionIdentity) -> str:
         """Why a record cannot be accepted; nothing: it is."""
-        backlog, locks = self._backlog, self._locks
+        backlog, locks, delivery_count = self._backlog, self._locks, settlement.delivery_count
         backlog.reach(offset)
         lock = locks.held.get(offset)
         if lock is not None:
@@ -79,7 +80,7 @@ class TransactionalAccepts:
         if lock is not None:
             history.first_delivered_ms = history.first_delivered_ms or lock.acquired_wall_ms
         history.not_before_ms = 0
-        history.transaction = transaction
+        history.transaction, history.is_rejected_on_commit = transaction, settlement.kind == "reject"
         backlog.delivery_states.change(history)
         self._add(offset, transaction)
         return ""
@@ -124,15 +125,16 @@ class TransactionalAccepts:
 
     def end(
         self, transaction: TransactionIdentity, outcome: Outcome, now_ms: int, wall_ms: int
-    ) -> Iterable[tuple[int, Settlement | None]]:
-        """End a transaction. Return the deliveries that its abort ends, and how. Leases continue instead."""
+    ) -> Collection[tuple[int, Settlement | None]]:
+        """End a transaction. Return the deliveries that end unaccepted, and how. After an abort, leases continue."""
         ended, kept = self._accepted.pop(transaction, {}), self._backlog.delivery_states.kept
         histories = [kept[offset] for offset in ended]
         if outcome == "commit":
-            self._leases.finish(histories)
-            return ()
+            self._leases.finish([history for history in histories if not history.is_rejected_on_commit])
+            histories = [history for history in histories if history.is_rejected_on_commit]
+            ended = {one.offset: Settlement((one.offset,), one.delivery_count, "reject") for one in histories}
         for history in histories:
-            history.transaction = None
+            history.transaction, history.is_rejected_on_commit = None, False
             if history.lease is not None:
                 self._leases.resume(history, now_ms, wall_ms)
                 del ended[history.offset]

@@ -62,6 +62,9 @@ def test_pending_offsets_and_accepts_follow_their_transaction(translation, produ
     translation.queue(progress_record())
     history = translation.queue(history_record(3, transaction=TransactionIdentity("t", producer_id, epoch)))
     assert history == (None if is_committed else history_record(3, returned_count=1)._replace(queue=NEW_QUEUE))
+    rejected = history_record(4, transaction=TransactionIdentity("t", producer_id, epoch), is_rejected_on_commit=True)
+    outcome = {"end_reason": "rejected", "failure_count": 1} if is_committed else {"returned_count": 1}
+    assert translation.queue(rejected) == history_record(4, **outcome)._replace(queue=NEW_QUEUE)
 
 
 def test_a_queue_claims_nothing_beyond_the_restored_records(translation):

@@ -60,6 +60,7 @@ HISTORY = QueueRecordState(
     lease=LeaseTerm(1_700_000_000_000, 1_700_043_200_000, 43_200_000, -(2**63)),
     owed_to=("audit", "überlauf"),
     is_partly_routed=True,
+    is_rejected_on_commit=True,
     page=b"rows",
 )
 RECORDS: list[QueueRecord] = [

@@ -133,9 +133,13 @@ class Translation:
         if record.queue != self._entity or record.offset in self._sent or record.offset >= restored.end_offset:
             return None
         if (transaction := history.transaction) is not None:
-            if self._outcomes.is_committed(transaction.producer_id, transaction.producer_epoch):
+            if not self._outcomes.is_committed(transaction.producer_id, transaction.producer_epoch):
+                history = replace(history, returned_count=history.returned_count + 1)
+            elif history.is_rejected_on_commit:
+                history = replace(history, end_reason="rejected", failure_count=history.failure_count + 1)
+            else:
                 return None
-            history = replace(history, transaction=None, returned_count=history.returned_count + 1)
+            history = replace(history, transaction=None, is_rejected_on_commit=False)
         if history.expires_at_ms:
             history = replace(history, expires_at_ms=history.expires_at_ms + gain_ms)
         return HistoryRecord(name, record.offset, history)

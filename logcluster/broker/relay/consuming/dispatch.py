@@ -154,9 +154,9 @@ class Dispatch:
         counts = dict(zip(operation.offsets, operation.delivery_counts, strict=True))
         is_held = holding is not None and counts.items() <= holding.held.items()
         if is_held or transaction in self.stock.core.transactions:  # a former leader may have accepted them
-            await self.stock.accept(counts, transaction, answer)
+            await self.stock.accept(counts, REJECT if operation.is_rejection else ACCEPT, transaction, answer)
         else:
-            answer(InvalidRecordState("an acknowledged message has been requeued", hint=""))
+            answer(InvalidRecordState("an acknowledged or rejected message has been requeued", hint=""))
 
     async def close(self, holding: Holding, *, is_seen: bool) -> None:
         """Remove a holder, and return its messages. The loss of its broker does not count against a delivery limit."""

@@ -58,13 +58,14 @@ class DurableHolder:
         """See `Holder.settle`."""
         self._settle(deliveries, _KINDS[outcome])
 
-    async def accept(self, deliveries: Sequence[Delivered], transaction: TransactionIdentity) -> None:
+    async def accept(self, deliveries: Sequence[Delivered], outcome: Outcome, transaction: TransactionIdentity) -> None:
         """See `Holder.accept`."""
         operation = Operation(
             kind=Operation.KIND_ACCEPT,
             holder_id=self.id,
             offsets=[delivered.offset for delivered in deliveries],
             delivery_counts=[delivered.delivery_count for delivered in deliveries],
+            is_rejection=outcome == "reject",
             transaction=transaction_to_message(transaction),
         )
         with suppress(QueueNotFound):

@@ -279,10 +279,11 @@ class Stock:
     async def accept(
         self,
         counts: Mapping[int, int],
+        outcome: Settlement,
         transaction: TransactionIdentity,
         answer: Callable[[LogClusterError | None], None],
     ) -> None:
-        """Accept deliveries when a transaction commits. `answer` is called when that is stored, or has failed."""
+        """Accept or reject deliveries when a transaction commits. `answer` is called once that is stored or fails."""
         if self.core.priorities is not None:
             await self._scan_past(sorted(counts))
         elif max(counts) >= self.core.read_offset:
@@ -290,10 +291,10 @@ class Stock:
 
         def notify(refused: Sequence[Refusal], error: LogClusterError | None) -> None:
             if refused:
-                error = InvalidRecordState(f"a message cannot be acknowledged: {refused[0].reason}", hint="")
+                error = InvalidRecordState(f"a message cannot be settled: {refused[0].reason}", hint="")
             answer(error)
 
-        settlements = [Settlement(offsets, count, "accept") for count, offsets in _by_count(counts).items()]
+        settlements = [Settlement(offsets, count, outcome.kind) for count, offsets in _by_count(counts).items()]
         accepting = self._environment.queues.transactions.accept(
             self._driver, self._session_id, settlements, transaction, notify, timeout_ms=JOIN_TIMEOUT_MS
         )

@@ -88,7 +88,9 @@ class Connection:
             async with await self.session.begin(copy.queue for copy, _ in copies) as transaction:
                 for copy, message in copies:
                     await transaction.publish(copy.queue, message)
-                await transaction.commit({inbox.holder: [held.delivered for held in inbox.held]} if inbox.held else {})
+                await transaction.commit(
+                    {(inbox.holder, "ack"): [held.delivered for held in inbox.held]} if inbox.held else {}
+                )
         except LogClusterError as error:
             self.shared.ledger.count("routing.commit", type(error).__name__)
             for copy, _ in copies if error.definite else ():

@@ -148,6 +148,7 @@ class LinkOperation(_message.Message):
     IS_BLOCKED_FIELD_NUMBER: _builtins.int
     CONNECTION_ID_FIELD_NUMBER: _builtins.int
     TRANSACTION_FIELD_NUMBER: _builtins.int
+    IS_REJECTION_FIELD_NUMBER: _builtins.int
     kind: Global___LinkOperation.Kind.ValueType
     handle: _builtins.int
     """Identifies an attachment. Each one has a higher handle than the caller's earlier ones."""
@@ -179,6 +180,8 @@ class LinkOperation(_message.Message):
     """CREDIT: the consumer's socket is full, so other consumers do not wait for its reserve."""
     connection_id: _builtins.int
     """CREDIT and GET: the client's connection to the caller, or 0 if it is unknown."""
+    is_rejection: _builtins.bool
+    """ACCEPT: the commit rejects the deliveries instead."""
     @_builtins.property
     def offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The deliveries to settle, as parallel lists."""
@@ -216,10 +219,11 @@ class LinkOperation(_message.Message):
         is_blocked: _builtins.bool = ...,
         connection_id: _builtins.int = ...,
         transaction: _transactions_pb2.TransactionIdentity | None = ...,
+        is_rejection: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["checks_brokers", b"checks_brokers", "connection_id", b"connection_id", "counts_letters", b"counts_letters", "delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "if_empty", b"if_empty", "if_unused", b"if_unused", "is_blocked", b"is_blocked", "is_exclusive", b"is_exclusive", "is_forced", b"is_forced", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "reserve", b"reserve", "sequence", b"sequence", "topic_id", b"topic_id", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["checks_brokers", b"checks_brokers", "connection_id", b"connection_id", "counts_letters", b"counts_letters", "delivery_counts", b"delivery_counts", "handle", b"handle", "holder_id", b"holder_id", "holders", b"holders", "if_empty", b"if_empty", "if_unused", b"if_unused", "is_blocked", b"is_blocked", "is_exclusive", b"is_exclusive", "is_forced", b"is_forced", "is_rejection", b"is_rejection", "is_use", b"is_use", "kind", b"kind", "leader_epoch", b"leader_epoch", "limit", b"limit", "offsets", b"offsets", "priority", b"priority", "reserve", b"reserve", "sequence", b"sequence", "topic_id", b"topic_id", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

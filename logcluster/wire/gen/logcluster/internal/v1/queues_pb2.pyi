@@ -503,6 +503,7 @@ class QueueRecordValue(_message.Message):
     OWED_TO_FIELD_NUMBER: _builtins.int
     IS_PARTLY_ROUTED_FIELD_NUMBER: _builtins.int
     PAGE_FIELD_NUMBER: _builtins.int
+    IS_REJECTED_ON_COMMIT_FIELD_NUMBER: _builtins.int
     offset: _builtins.int
     delivery_count: _builtins.int
     failure_count: _builtins.int
@@ -536,6 +537,8 @@ class QueueRecordValue(_message.Message):
     """A page of parked records, as core/queues/pages.py encodes it. `offset` is then 2^62 plus the
     page's number.
     """
+    is_rejected_on_commit: _builtins.bool
+    """The commit of `transaction` rejects the record instead of accepting it."""
     @_builtins.property
     def transaction(self) -> _transactions_pb2.TransactionIdentity:
         """The open transaction in which the record was accepted."""
@@ -572,10 +575,11 @@ class QueueRecordValue(_message.Message):
         owed_to: _abc.Iterable[_builtins.str] | None = ...,
         is_partly_routed: _builtins.bool = ...,
         page: _builtins.bytes = ...,
+        is_rejected_on_commit: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["lease", b"lease", "transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "delivery_count", b"delivery_count", "end_reason", b"end_reason", "expires_at_ms", b"expires_at_ms", "failure_count", b"failure_count", "first_delivered_ms", b"first_delivered_ms", "has_key", b"has_key", "is_partly_routed", b"is_partly_routed", "key_hash", b"key_hash", "last_reason", b"last_reason", "lease", b"lease", "lost_count", b"lost_count", "not_before_ms", b"not_before_ms", "offset", b"offset", "owed_to", b"owed_to", "page", b"page", "priority", b"priority", "refused_delivery", b"refused_delivery", "returned_count", b"returned_count", "traceback", b"traceback", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delay_ms", b"delay_ms", "delivery_count", b"delivery_count", "end_reason", b"end_reason", "expires_at_ms", b"expires_at_ms", "failure_count", b"failure_count", "first_delivered_ms", b"first_delivered_ms", "has_key", b"has_key", "is_partly_routed", b"is_partly_routed", "is_rejected_on_commit", b"is_rejected_on_commit", "key_hash", b"key_hash", "last_reason", b"last_reason", "lease", b"lease", "lost_count", b"lost_count", "not_before_ms", b"not_before_ms", "offset", b"offset", "owed_to", b"owed_to", "page", b"page", "priority", b"priority", "refused_delivery", b"refused_delivery", "returned_count", b"returned_count", "traceback", b"traceback", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
