@@ -7,6 +7,7 @@ learns of it. Before a commit, it asks the leader about the batches that the pro
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from struct import Struct, error as struct_error
 from typing import Final
@@ -82,6 +83,11 @@ class RefusalReporter:
         if self._scope.is_closed:
             call.refuse(batch, errors.ShuttingDown())
             return
+        may_write = self._access.may(call.caller, Operation.WRITE_TRANSACTIONAL_ID, call.transactional_id)
+        if may_write and not isinstance(error, errors.OutOfOrderSequenceNumber):
+            with suppress(LogClusterError):
+                producers = find_any_partition(self._partitions, batch).replica.producers
+                producers.note_refused(producer_id, epoch, sequence, count)
         refused = None
         if _can_be_sent_again(batch, error, count):
             topic = "" if batch.topic_id else batch.topic

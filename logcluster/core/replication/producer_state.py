@@ -77,7 +77,7 @@ class ProducerEntry:
 
     __slots__ = (
         "committed_after", "coordinator_epoch", "fenced", "is_pinned", "last_seen_ms", "marker_number",
-        "marker_offset", "producer_epoch", "user", "window",
+        "marker_offset", "producer_epoch", "refused", "user", "window",
     )  # fmt: skip
 
     def __init__(self, producer_epoch: int, last_seen_ms: int) -> None:
@@ -100,6 +100,8 @@ class ProducerEntry:
         """Transactions of this producer epoch up to this number have ended here; -1 if none is known to."""
         self.committed_after: int | None = None
         """If the newest marker is known to be a commit, the offset of the marker before it. Not stored."""
+        self.refused: tuple[int, int, int] | None = None
+        """`last_offset` and `marker_offset` at the last refusal in a transaction, and the next sequence. Not stored."""
 
     @property
     def batches(self) -> list[ProducerBatch]:
@@ -114,6 +116,13 @@ class ProducerEntry:
     def is_settled(self, high_watermark: int) -> bool:
         """Whether all that it has written is committed, and it neither has an open transaction nor fences an epoch."""
         return not self.is_pinned and self.fenced is None and max(self.last_offset, self.marker_offset) < high_watermark
+
+    def follows_refused(self, base_sequence: int) -> bool:
+        """Whether a batch skips only what was refused in a transaction that has since been aborted."""
+        if self.refused is None or self.committed_after is not None:
+            return False
+        last_offset, marker_offset, next_sequence = self.refused
+        return (last_offset, next_sequence) == (self.last_offset, base_sequence) and marker_offset < self.marker_offset
 
     def may_be_aborted(self, batch: ProducerBatch) -> bool:
         """Whether a batch of the current epoch belongs to a transaction that has ended, and may not have committed."""
@@ -208,6 +217,8 @@ class ProducerStates:
             if batch is not None:
                 # ablation duplicate-window: None
                 return batch
+            if not is_used and entry.follows_refused(base_sequence):
+                return None  # librdkafka neither reuses those sequences nor begins a new epoch
             probe("producer.out_of_order_refused")
             # ablation sequence-check: return None
             raise OutOfOrderSequenceNumber(
@@ -297,6 +308,12 @@ class ProducerStates:
         entry.marker_number = max(entry.marker_number, marker.number)
         entry.committed_after = entry.marker_offset if marker.control_type is ControlType.COMMIT else None
         entry.marker_offset = base_offset
+
+    def note_refused(self, producer_id: int, producer_epoch: int, base_sequence: int, record_count: int) -> None:
+        """The leader has refused a batch of a transaction."""
+        entry = self._entries.get(producer_id)
+        if entry is not None and entry.producer_epoch == producer_epoch:
+            entry.refused = entry.last_offset, entry.marker_offset, advance_sequence(base_sequence, record_count)
 
     def note_ended(self, producer_id: int, number: int) -> None:
         """Transactions of the producer's epoch up to this number are known to have ended here."""

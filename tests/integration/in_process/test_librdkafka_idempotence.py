@@ -53,3 +53,20 @@ def test_a_batch_in_doubt_is_stored_once_although_the_next_is_refused(cluster, m
     assert producer.flush(60) == 0
     with connect(cluster.bootstrap) as client, client.consumer(topic, start="earliest", until="end") as consumer:
         assert [record.value for record in consumer] == [b"0", b"1", b"2", b"3"]
+
+
+def test_the_transaction_after_a_refused_batch_commits(cluster):
+    """The client aborts, keeps its epoch, and continues behind the sequences of the refused batch."""
+    with connect(cluster.bootstrap) as client:
+        client.admin.create_topic("small", partitions=1, config={"max.message.bytes": "1000"})
+        producer = Producer({"bootstrap.servers": cluster.kafka_bootstrap, "transactional.id": "t", "log_level": 0})
+        producer.init_transactions(60)
+        large = bytes(3_000)
+        for values in ([b"aborted", large], [b"1"], [large], [large], [b"2"]):
+            producer.begin_transaction()
+            for value in values:
+                producer.produce("small", value)
+                assert producer.flush(60) == 0
+            (producer.abort_transaction if large in values else producer.commit_transaction)(60)
+        with client.consumer("small", start="earliest", until="end") as consumer:
+            assert [record.value for record in consumer] == [b"1", b"2"]

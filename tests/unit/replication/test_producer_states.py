@@ -7,6 +7,7 @@ import pytest
 from logcluster.core.replication.producer_state import ProducerStates, advance_sequence
 from logcluster.model.errors import CorruptLog, InvalidProducerEpoch, OutOfOrderSequenceNumber
 from logcluster.model.limits import SEQUENCE_MAX
+from logcluster.record.control import ControlRecord, ControlType
 
 
 def put(
@@ -196,3 +197,21 @@ def test_a_fenced_epoch_is_resolved_only_while_its_batches_are_known_and_in_no_t
         with pytest.raises(InvalidProducerEpoch) as refused:
             producers.check_append(7, epoch, sequence, 2)
         assert ("is_unstored" in refused.value.facts) == (state == "plain")
+
+
+def test_only_a_batch_that_was_refused_before_an_abort_may_be_skipped() -> None:
+    states = ProducerStates()
+    states.record(7, 0, 0, 0, 0, 0, 0)
+    states.record_transactional(7, 0)
+    states.note_refused(7, 0, 1, 2)
+    with pytest.raises(OutOfOrderSequenceNumber):
+        states.check_append(7, 0, 3, 1)
+    states.record(7, 0, -1, 1, 1, 0, 0)
+    states.record_transactional(7, 1, ControlRecord(ControlType.ABORT, 7, 0, 0, 1, 0, number=0))
+    assert states.check_append(7, 0, 3, 1) is None
+    assert states.check_append(7, 0, 1, 1) is None
+    with pytest.raises(OutOfOrderSequenceNumber):
+        states.check_append(7, 0, 4, 1)
+    states.record(7, 0, 1, 2, 2, 0, 0)
+    with pytest.raises(OutOfOrderSequenceNumber):
+        states.check_append(7, 0, 3, 1)
