@@ -48,7 +48,7 @@ async def _seen_on_one_follower(stage: Stage) -> None:
 
 
 async def _end_forgotten(stage: Stage) -> None:
-    first, second, third = stage.others(stage.controller())
+    first, second, third, _ = stage.others(stage.controller())  # the second must still reach most voters
     await stage.create_topic("orders", [first, second, third])
     writer = await stage.writer()
     reader = await stage.reader("reader", "orders")
@@ -116,7 +116,7 @@ SCENARIOS: Final = (
         ablation="latest-offset-of-own-epoch",
         expected=frozenset({"stale-list-offsets"}),
         play=_end_forgotten,
-        options=StageOptions(brokers=4),
+        options=StageOptions(brokers=5),
     ),
     Scenario(
         name="leader-wakes-up",
