@@ -115,7 +115,6 @@ KNOWN_SEEDS: Final[Mapping[str, KnownSeed]] = {
     "restore-queue-histories": KnownSeed(1, duration_ms=3_000),
     "restore-queue-leases": KnownSeed(2, duration_ms=3_000),
     "restore-redelivers": KnownSeed(3, duration_ms=3_000),
-    "restore-mqtt-unacknowledged": KnownSeed(101, duration_ms=3_000),
     "messaging-producer-in-token": KnownSeed(1, duration_ms=4_000),
     "messaging-epoch-after-giving-up": KnownSeed(3, duration_ms=4_000),
     "messaging-commit-acknowledged": KnownSeed(11, duration_ms=4_000),

@@ -32,7 +32,6 @@ ABLATIONS: Final = (
         name="restore-mqtt-unacknowledged",
         safeguard="a restored MQTT session gets the messages that its connection had not acknowledged",
         promise="P1",
-        profile="backup",
     ),
     _ablation(
         name="restore-queue-grace",

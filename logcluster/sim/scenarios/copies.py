@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -19,7 +18,6 @@ from logcluster.sim.ablations import ABLATIONS
 from logcluster.sim.scenarios.scenario import Scenario, Script
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 from logcluster.sim.standby.store import MemoryStore
-from logcluster.sim.world import World
 
 JOBS: Final = "jobs"
 RESULTS: Final = "results"
@@ -75,9 +73,7 @@ async def _work(client: Client) -> None:
 @asynccontextmanager
 async def _two_clusters(stage: Stage) -> AsyncIterator[tuple[_Shop, Client]]:
     """A shop with one waiting job, and a client of an empty cluster."""
-    world = stage.world
-    other = World(world.seed, replace(world.options, cluster_id="west", node_prefix="west"), beside=world)
-    await other.start()
+    world, other = stage.world, await stage.second_cluster()
     async with world.connect(world.driver) as client, other.connect(world.driver) as copy:
         config = {"queue.group": GROUP, "queue.delete.finished": "true", "queue.delete.delay.ms": 0}
         await client.admin.create_topic(JOBS, partitions=1, config=config)

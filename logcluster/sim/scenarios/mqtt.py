@@ -1,4 +1,4 @@
-"""Scenarios of MQTT devices whose broker is paused, or whose new connection overtakes the old one (P4, P11)."""
+"""Scenarios of MQTT devices whose broker is paused, connection is replaced, or session is restored (P1, P4, P11)."""
 
 from __future__ import annotations
 
@@ -6,14 +6,17 @@ from functools import partial
 from itertools import count
 from typing import Final
 
+from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.check.mqtt_book import Content
 from logcluster.client.client import Client
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.node.mqtt_sessions import MqttSessions
 from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
+from logcluster.sim.standby.store import MemoryStore
 from logcluster.sim.workload.mqtt.link import Link
-from logcluster.sim.workload.mqtt.packets import FAILURE, Codec, Kind, Packet
+from logcluster.sim.workload.mqtt.packets import FAILURE, SESSION_EXPIRY, Codec, Kind, Packet
+from logcluster.sim.world import World
 
 LOG_TOPIC: Final = "mqtt"
 PAUSE_MS: Final = 4_000
@@ -24,19 +27,22 @@ _OPTIONS: Final = StageOptions(serves_mqtt=True, settings={"mqtt.partitions": 1,
 
 
 class _Connection:
-    """A connection with a clean session. It keeps the packets that it receives, and acknowledges none."""
+    """A connection that keeps the packets that it receives, and acknowledges none by itself."""
 
-    def __init__(self, stage: Stage, client_id: str) -> None:
+    def __init__(self, stage: Stage, client_id: str, world: World | None = None) -> None:
         self.packets: list[Packet] = []
-        self._stage, self._client_id = stage, client_id
-        self._process = stage.world.process(f"client-{client_id}")
+        self._stage, self._client_id, self._world = stage, client_id, world or stage.world
+        self._process = self._world.process(f"client-{client_id}")
 
-    async def open(self, node: int, will: Content | None = None) -> _Connection:
+    async def open(self, node: int, will: Content | None = None, *, expiry_s: int = 0) -> _Connection:
         make = partial(Link, _CODEC, lambda what: self._stage.find("mqtt-protocol", what, "crash"))
-        connecting = self._process.network.connect(make, self._stage.machine(node).mqtt_endpoint, ssl_context=None)
+        connecting = self._process.network.connect(make, self._world.nodes[node].mqtt_endpoint, ssl_context=None)
         self.link = await self._process.spawn(connecting, name="connect")
         self.link.on_packet = self.packets.append
-        hello = _CODEC.connect(self._client_id, is_clean=True, keep_alive_s=0, properties={}, will=will, will_delay_s=0)
+        properties = {SESSION_EXPIRY: expiry_s} if expiry_s else {}
+        hello = _CODEC.connect(
+            self._client_id, is_clean=not expiry_s, keep_alive_s=0, properties=properties, will=will, will_delay_s=0
+        )
         await self.ask(hello, Kind.CONNACK)
         return self
 
@@ -119,7 +125,36 @@ async def _successor_overtakes(stage: Stage) -> None:
     stage.expect(values == [b"old", b"new"], "script-overtaken", f"the log has {values}")
 
 
+async def _restored_before_acknowledgement(stage: Stage) -> None:
+    shard, store = await _shard_leader(stage), MemoryStore()
+    reader = await _Connection(stage, "reader").open(shard, expiry_s=3_600)
+    await reader.ask(_CODEC.subscribe(1, b"door", 1, 1), Kind.SUBACK)
+    for value in ("open", "shut"):
+        await (await _Connection(stage, value).open(shard)).ask(_publish(b"door", value.encode(), 1), Kind.PUBACK)
+    await stage.wait_until(lambda: len(reader.received(Kind.PUBLISH)) == 2, "both messages are sent")
+    # Only an acknowledgement makes the shard store what it has sent.
+    reader.send(_CODEC.acknowledgement(Kind.PUBACK, reader.received(Kind.PUBLISH)[1].packet_id))
+    await stage.sleep(LAG_MS)
+    await stage.ask(lambda client: create_backup(client, store))
+    other = await stage.second_cluster()
+    async with other.connect(stage.world.driver) as client:
+        await restore_backup(client, store)
+    reader = await _Connection(stage, "reader", other).open(0, expiry_s=3_600)
+    await stage.sleep(4 * LAG_MS)
+    stage.expect(bool(reader.received(Kind.PUBLISH)), "backup-message-lost", "the first message is not sent again")
+
+
 SCENARIOS: Final = (
+    Scenario(
+        name="mqtt-restored-before-acknowledgement",
+        title="A message that was sent and not acknowledged at the time of a backup is missing after the restore",
+        source="docs/reference/backup.md",
+        safeguard="a restored MQTT session gets the messages that its connection had not acknowledged",
+        ablation="restore-mqtt-unacknowledged",
+        expected=frozenset({"backup-message-lost"}),
+        play=_restored_before_acknowledgement,
+        options=_OPTIONS,
+    ),
     Scenario(
         name="mqtt-subscriber-is-paused",
         title="A broker is paused for seconds, and its subscribers lose their sessions and their messages",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -18,7 +17,6 @@ from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Tabl
 from logcluster.sim.scenarios.copies import scenario_of
 from logcluster.sim.scenarios.stage import Stage
 from logcluster.sim.standby.store import MemoryStore
-from logcluster.sim.world import World
 
 ORDERS: Final = "orders"
 MAIL: Final = "amqp.mail"
@@ -29,9 +27,7 @@ LIFETIME_MS: Final = 3_000
 
 @asynccontextmanager
 async def _two_clusters(stage: Stage) -> AsyncIterator[tuple[Client, Client]]:
-    world = stage.world
-    other = World(world.seed, replace(world.options, cluster_id="west", node_prefix="west"), beside=world)
-    await other.start()
+    world, other = stage.world, await stage.second_cluster()
     async with world.connect(world.driver) as east, other.connect(world.driver) as west:
         yield east, west
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeVar
 
 from logcluster.broker.replication.partition import Partition
@@ -118,6 +118,12 @@ class Stage:
     async def begin(self) -> None:
         """Start the cluster."""
         await self.world.start()
+
+    async def second_cluster(self) -> World:
+        """Start an empty cluster of the same shape, for a restore or a standby."""
+        options = replace(self.world.options, cluster_id="west", node_prefix="west")
+        await (other := World(self.world.seed, options, beside=self.world)).start()
+        return other
 
     async def finish(self) -> None:
         """Undo everything, then demand convergence, a write to every partition, and every record back."""

@@ -61,3 +61,7 @@ def test_a_queue_without_its_route_drops_dead_letters() -> None:
 
 def test_a_time_to_live_that_runs_on_empties_a_restored_queue() -> None:
     proves("restore-restarts-ttl")
+
+
+def test_a_session_loses_the_messages_that_count_as_delivered() -> None:
+    proves("restore-mqtt-unacknowledged")

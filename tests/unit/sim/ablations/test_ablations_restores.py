@@ -22,7 +22,3 @@ def test_a_queue_without_its_leases_loses_hidden_messages() -> None:
 
 def test_a_queue_that_skips_delivered_messages_loses_them() -> None:
     proves("restore-redelivers")
-
-
-def test_a_session_loses_the_messages_that_count_as_delivered() -> None:
-    proves("restore-mqtt-unacknowledged")
