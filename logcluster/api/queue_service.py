@@ -86,6 +86,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         )
         connection = worker.open_session(request.topics, _ORDERS.get(request.order), held)
         try:
+            await worker.await_start(request.topics)
             while (state := await connection.next_state()) is not None:
                 yield pb.OpenQueueSessionResponse(
                     lock_duration_ms=state.lock_duration_ms,

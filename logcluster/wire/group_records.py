@@ -28,6 +28,8 @@ from logcluster.core.coordinators.groups.records import (
     GroupRecord,
     GroupStateRecord,
     GroupValue,
+    KnownTopic,
+    KnownTopics,
     MemberRecord,
     MemberValue,
     OffsetRecord,
@@ -169,7 +171,6 @@ def _read(kind: type[AnyMessage], value: bytes | None, make: Callable[[AnyMessag
 
 
 def _group(value: GroupValue) -> pb.GroupValue:
-    known = value.known_topics
     return pb.GroupValue(
         group_epoch=value.group_epoch,
         type="consumer" if value.generation is None else "classic",
@@ -179,8 +180,35 @@ def _group(value: GroupValue) -> pb.GroupValue:
         next_event_sequence=value.next_event_sequence,
         topics=[_size(size) for _, size in sorted(value.topics.items())],
         classic=None if value.generation is None else _generation(value.generation),
-        known_topics=None if known is None else pb.KnownTopics(topics=[_size(known[name]) for name in sorted(known)]),
+        known_topics=None if value.known_topics is None else _known(value.known_topics),
     )
+
+
+def _known(known: KnownTopics) -> pb.KnownTopics:
+    topics = [
+        pb.KnownTopic(
+            topic=name,
+            topic_id=one.topic_id,
+            partitions=one.partitions,
+            subscribed_ms=one.subscribed_ms,
+            unseen_ms=one.unseen_ms,
+        )
+        for name, one in sorted(known.by_name.items())
+    ]
+    return pb.KnownTopics(topics=topics, regexes=known.regexes, first_joined_ms=known.first_joined_ms)
+
+
+def _known_value(message: pb.KnownTopics) -> KnownTopics:
+    by_name = {
+        one.topic: KnownTopic(
+            topic_id=TopicId(one.topic_id),
+            partitions=one.partitions,
+            subscribed_ms=one.subscribed_ms,
+            unseen_ms=one.unseen_ms,
+        )
+        for one in message.topics
+    }
+    return KnownTopics(by_name=by_name, regexes=tuple(message.regexes), first_joined_ms=message.first_joined_ms)
 
 
 def _size(size: TopicSize) -> pb.TopicSize:
@@ -212,7 +240,6 @@ def _generation_value(message: pb.ClassicGeneration) -> Generation:
 
 
 def _group_value(message: pb.GroupValue) -> GroupValue:
-    known = {size.topic: _size_value(size) for size in message.known_topics.topics}
     return GroupValue(
         group_epoch=message.group_epoch,
         assignor=message.assignor,
@@ -220,7 +247,7 @@ def _group_value(message: pb.GroupValue) -> GroupValue:
         empty_since_ms=message.empty_since_ms if message.HasField("empty_since_ms") else None,
         next_event_sequence=message.next_event_sequence,
         topics={size.topic_id: size for size in map(_size_value, message.topics)},
-        known_topics=known if message.HasField("known_topics") else None,
+        known_topics=_known_value(message.known_topics) if message.HasField("known_topics") else None,
         generation=_generation_value(message.classic) if message.HasField("classic") else None,
     )
 

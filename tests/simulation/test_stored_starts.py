@@ -12,9 +12,10 @@ from logcluster.model.errors import LeaderNotAvailable, OffsetOutOfRange
 
 
 async def send(client, value, *partitions, topic="t"):
+    """The timestamps are those of a backfill, so they do not tell which records are new."""
     async with client.producer() as producer:
         for partition in partitions:
-            await producer.send(topic, value, partition=partition)
+            await producer.send(topic, value, partition=partition, timestamp_ms=1_000)
     await asyncio.sleep(0.1)
 
 
@@ -42,6 +43,60 @@ def test_the_start_holds_although_the_member_never_commits():
         await send(client, b"new", 0, 1)
         async with member(client, "t") as consumer:
             assert await values(consumer) == [b"new", b"new"]
+
+    play(script)
+
+
+@pytest.mark.parametrize("subscription", [{"topics": ["t", "t2"]}, {"pattern": "t.*"}], ids=["name", "expression"])
+def test_a_topic_that_is_created_while_the_group_is_away_is_read_in_full(subscription):
+    def subscriber(client):
+        return member(client, *subscription.get("topics", ()), pattern=subscription.get("pattern"))
+
+    async def script(client):
+        async with subscriber(client) as consumer:
+            assert await values(consumer) == []
+        for topic in ("t2", "unrelated"):
+            await client.admin.create_topic(topic, partitions=1)
+            await send(client, topic.encode(), 0, topic=topic)
+        async with subscriber(client) as consumer:
+            assert await values(consumer) == [b"t2"]
+        async with member(client, "t", "unrelated") as consumer:
+            assert await values(consumer) == []
+
+    play(script)
+
+
+@pytest.mark.parametrize("kind", ["group", "queue"])
+@pytest.mark.parametrize("is_closed_at_once", [False, True])
+def test_a_reader_has_started_when_it_is_open(kind, is_closed_at_once):
+    async def script(client):
+        await client.admin.alter_group_config("g", {"queue.auto.offset.reset": "latest"})
+        reader = member(client, "t") if kind == "group" else client.queue("t", group="g")
+        async with client.producer() as producer:
+            await producer.send("t", b"before", partition=0)
+            async with reader:
+                if not is_closed_at_once:
+                    await producer.send("t", b"after", partition=0)
+                    assert await values(reader) == [b"after"]
+                    return
+            await producer.send("t", b"after", partition=0)
+            async with reader:
+                assert await values(reader) == [b"after"]
+
+    play(script)
+
+
+def test_a_start_that_could_not_be_looked_up_outlasts_the_member():
+    async def no_leader(_self, _wanted):
+        return {}
+
+    async def script(client):
+        await asyncio.sleep(1)  # append times are kept by the half second
+        with patch.object(EndOffsets, "bounds", no_leader):
+            async with member(client, "t"):
+                await send(client, b"new", 0)
+        async with member(client, "t") as consumer:
+            assert await values(consumer) == [b"new"]
 
     play(script)
 

@@ -1396,7 +1396,10 @@ type ListOffsetsPartition struct {
 	//	*ListOffsetsPartition_TimestampMs
 	Query isListOffsetsPartition_Query `protobuf_oneof:"query"`
 	// As in PartitionProduce.
-	TopicId       []byte `protobuf:"bytes,6,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
+	TopicId []byte `protobuf:"bytes,6,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
+	// With OFFSET_POSITION_LATEST: selects the end as it was at this time, by when the cluster stored
+	// the records. The result can be slightly earlier, and can precede the first readable offset.
+	AsOfMs        *int64 `protobuf:"varint,7,opt,name=as_of_ms,json=asOfMs,proto3,oneof" json:"as_of_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1482,6 +1485,13 @@ func (x *ListOffsetsPartition) GetTopicId() []byte {
 		return x.TopicId
 	}
 	return nil
+}
+
+func (x *ListOffsetsPartition) GetAsOfMs() int64 {
+	if x != nil && x.AsOfMs != nil {
+		return *x.AsOfMs
+	}
+	return 0
 }
 
 type isListOffsetsPartition_Query interface {
@@ -2085,17 +2095,19 @@ const file_logcluster_v1_data_proto_rawDesc = "" +
 	"\tisolation\x18\x01 \x01(\x0e2\x18.logcluster.v1.IsolationR\tisolation\x12C\n" +
 	"\n" +
 	"partitions\x18\x02 \x03(\v2#.logcluster.v1.ListOffsetsPartitionR\n" +
-	"partitions\"\x9b\x02\n" +
+	"partitions\"\xc7\x02\n" +
 	"\x14ListOffsetsPartition\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12&\n" +
 	"\fleader_epoch\x18\x03 \x01(\x05H\x01R\vleaderEpoch\x88\x01\x01\x12;\n" +
 	"\bposition\x18\x04 \x01(\x0e2\x1d.logcluster.v1.OffsetPositionH\x00R\bposition\x12#\n" +
 	"\ftimestamp_ms\x18\x05 \x01(\x03H\x00R\vtimestampMs\x12\x1e\n" +
-	"\btopic_id\x18\x06 \x01(\fH\x02R\atopicId\x88\x01\x01B\a\n" +
+	"\btopic_id\x18\x06 \x01(\fH\x02R\atopicId\x88\x01\x01\x12\x1d\n" +
+	"\bas_of_ms\x18\a \x01(\x03H\x03R\x06asOfMs\x88\x01\x01B\a\n" +
 	"\x05queryB\x0f\n" +
 	"\r_leader_epochB\v\n" +
-	"\t_topic_id\"U\n" +
+	"\t_topic_idB\v\n" +
+	"\t_as_of_ms\"U\n" +
 	"\x13ListOffsetsResponse\x12>\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1e.logcluster.v1.PartitionOffsetR\n" +

@@ -1047,8 +1047,8 @@ type FetchOffsetsRequest struct {
 	// client then retries. Set this if the client will resume consuming from the returned offsets.
 	RequireStable bool `protobuf:"varint,5,opt,name=require_stable,json=requireStable,proto3" json:"require_stable,omitempty"`
 	// For a member that starts at the latest offset. In each named partition that is assigned and has
-	// no offset, the coordinator first commits the end that it had when the members joined. Until that
-	// can be looked up, the partition fails with LeaderNotAvailable. Requires READ on the group.
+	// no offset, the coordinator first commits the end that it had when the group subscribed. Until
+	// that can be looked up, the partition fails with LeaderNotAvailable. Requires READ on the group.
 	StartAtEnd    bool `protobuf:"varint,6,opt,name=start_at_end,json=startAtEnd,proto3" json:"start_at_end,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

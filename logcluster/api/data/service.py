@@ -250,6 +250,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
                     leader_epoch=item.leader_epoch if item.HasField("leader_epoch") else None,
                     is_committed_only=is_committed_only,
                     inquiry=inquiry,
+                    as_of_ms=item.as_of_ms if item.HasField("as_of_ms") else None,
                 )
             except LogClusterError as error:
                 set_error(answer, error)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Sequence
+import asyncio
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from itertools import zip_longest
 from typing import Final
@@ -48,6 +50,8 @@ from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler, TaskScope
 
 GROUP_SIZE_BYTES: Final = 3_000
+START_WAIT_MS: Final = 3_000
+ROLE_PAUSE_MS: Final = 20
 DELETION_MS: Final = 60_000
 """How long the coordinators may take to delete the state of a queue in all partitions."""
 
@@ -424,6 +428,29 @@ class LocalQueues:
         held = {key: ranges for key, ranges in request.held.items() if key.topic_id in topic_ids}
         group = self._admit(request.group, caller.principal, self.led(request.topics))
         return group.open_session(replace(request, held=held), caller)
+
+    async def await_start(self, name: str, topics: Collection[str]) -> None:
+        """Wait until a queue that starts at `latest` skips no later record. One partition tells the others the time.
+
+        Raises:
+            CoordinatorNotAvailable: none of the partitions here has stored its start.
+        Cancellation: atomic.
+        """
+        group = self._groups.get(name)
+        if group is None or self.policy_of(name).start != "latest":
+            return
+        queues: list[QueuePartitionDriver] = []
+        with suppress(TimeoutError):
+            async with asyncio.timeout(START_WAIT_MS / 1000):
+                while self._led(topics) == ([], True):  # the leaders of a new topic are taking their roles
+                    await self._clock.sleep_ms(ROLE_PAUSE_MS)
+                group.refresh()
+                queues = [queue for queue in group.queues.values() if queue.topic in topics]
+                for queue in queues:
+                    with suppress(LogClusterError):
+                        await queue.store_start(timeout_ms=START_WAIT_MS)
+        if queues and not any(queue.is_start_stored for queue in queues):
+            raise CoordinatorNotAvailable(f"the start of queue {name!r} cannot be stored yet")
 
     async def acquire(
         self,

@@ -105,6 +105,7 @@ class QueuePartitionDriver:
         self.core: QueuePartitionState | None = None
         self.failure: LogClusterError | None = None
         self.is_over = False
+        self.is_start_stored = False
         self.limit: Limit | None = None
         self.pin: tuple[str, str] | None = None
         self.pinned_bytes = 0
@@ -169,6 +170,7 @@ class QueuePartitionDriver:
     def _begin(self, stored: StoredQueue, beginning: Beginning) -> None:
         environment, replica = self._environment, self.leadership.replica
         now_ms = environment.clock.monotonic_ms()
+        self.is_start_stored = stored.progress is not None
         stored, gone, start_offset = starting_state(
             stored, beginning, self.leadership, self.name.group, self._reset_offset
         )
@@ -625,6 +627,14 @@ class QueuePartitionDriver:
         kept: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._writer.when_kept(self.core.pending_change, partial(resolve, kept), outlasts_end=outlasts_end)
         await kept
+
+    async def store_start(self, *, timeout_ms: int) -> None:
+        """Return when a new queue has stored where it starts. Raises and cancellation: as `require_core` and `keep`."""
+        if self.core is None:
+            await self.require_core(timeout_ms=timeout_ms)
+        if not self.is_start_stored:
+            await self.keep()
+            self.is_start_stored = True
 
     @property
     def is_copying(self) -> bool:

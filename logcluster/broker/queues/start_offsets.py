@@ -15,7 +15,6 @@ from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS
 from logcluster.broker.queues.truncation import cut_to, known_end_offset
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.broker.replication.reads import find_recent
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePartitionKey, QueuePolicy, StoredQueue
 
@@ -52,7 +51,11 @@ async def beginning_of(
         return Beginning(0, count)
     now_ms = started_ms = environment.clock.now_ms()
     offset = leadership.replica.last_stable_offset
-    for partition in [index for index in range(min(count, PARTITIONS_ASKED_MAX)) if index != queue.partition]:
+    # A worker is open as soon as one broker has started its partitions, so one partition of each leader is asked.
+    firsts: dict[int | None, int] = {}
+    for index, registration in () if topic is None else topic.partitions.items():
+        firsts[registration.leader_id] = min(index, firsts.get(registration.leader_id, index))
+    for partition in sorted({*range(min(count, PARTITIONS_ASKED_MAX)), *firsts.values()} - {queue.partition}):
         other = queue._replace(partition=partition)
         progress = await environment.states.progress_of(other, timeout_ms=STATE_TIMEOUT_MS)
         if progress is not None:
@@ -62,7 +65,7 @@ async def beginning_of(
     if queue.partition >= count:
         offset = 0
     elif started_ms < now_ms:
-        offset = await find_recent(leadership.replica, started_ms + 1, environment.disk, end_offset=offset)
+        offset = min(offset, leadership.replica.log.append_times.end_as_of(started_ms))
     return Beginning(offset, count, started_ms)
 
 

@@ -77,6 +77,7 @@ class OffsetRequests:
         leader_epoch: int | None = None,
         is_committed_only: bool = False,
         inquiry: Inquiry | None = None,
+        as_of_ms: int | None = None,
     ) -> FoundOffset:
         """Find an offset by its position, or that of the first record at or after a time in ms. Cancellation: atomic.
 
@@ -84,6 +85,7 @@ class OffsetRequests:
             leader_epoch: in which the caller believes; None: any.
             is_committed_only: look no further than the last stable offset.
             inquiry: shared by the partitions of a request, so that they wait for other nodes only once.
+            as_of_ms: the latest offset excludes the records that were stored after this time.
 
         Raises:
             OffsetNotAvailable: this leader does not know yet all that was committed before it.
@@ -110,6 +112,8 @@ class OffsetRequests:
             offset = leadership.state.latest_offset()
             if is_committed_only:
                 offset = partition.replica.last_stable_offset
+            if as_of_ms is not None:
+                offset = min(offset, log.append_times.end_as_of(as_of_ms))
         else:
             found = await self._search(leadership, wanted, inquiry, is_committed_only=is_committed_only)
             if found is None:

@@ -375,6 +375,10 @@ class QueueWorker:
         )
         return self._queues.open_session(opening, self.caller)
 
+    async def await_start(self, topics: Collection[str]) -> None:
+        """As `LocalQueues.await_start`, after `open_session`."""
+        await self._queues.await_start(self.group, topics)
+
     def _topic_id(self, topic: str | TopicId) -> TopicId:
         if not isinstance(topic, str):
             return topic

@@ -11,6 +11,7 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Final
 
@@ -44,11 +45,13 @@ from logcluster.model.rights import AclOperation
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.scope import TaskScope
+from logcluster.runtime.time_limit import time_limit
 
 logger = logging.getLogger("logcluster.client")
 
 UNSTABLE_PAUSE_MS: Final = 100
 """Between two questions whether a transaction has ended."""
+START_WAIT_MS: Final = 1_000
 is_in_hook: Final = ContextVar("logcluster_hook", default=False)
 """True in `on_assigned` and `on_revoked`, and in the tasks that they start."""
 
@@ -102,6 +105,8 @@ class Assignment(PartitionSource):
         self.unstable: set[AssignedPartition] = set()
         self.ends: Mapping[TopicPartition, int] | None = None
         self._refused_topics: Stalls[str] = Stalls(context.clock, action="read topic")
+        self._is_latest = normalize_point(options.start) == "latest"
+        self._has_fetched = asyncio.Event()
         self._has_left = False
         """It is no member any more, and will be none."""
 
@@ -114,7 +119,11 @@ class Assignment(PartitionSource):
         return f"{OUT_OF_RANGE_HINT}; or stop the members and run {command}"
 
     async def begin(self, fetcher: Fetcher) -> None:
-        """Join the group; partitions come when the coordinator assigns them."""
+        """Join the group; partitions come when the coordinator assigns them.
+
+        Raises:
+            LogClusterError: the consumer starts at `latest`, and the coordinator has not answered in time.
+        """
         self._fetcher = fetcher
         fetcher.out_of_range_hint = self._out_of_range_hint
         if self._context.standby is not None:
@@ -134,6 +143,21 @@ class Assignment(PartitionSource):
         if self._context.options.checks_group_topics:
             for topic in self._options.member.topics:
                 fetcher.spawn(self._warn_if_missing(topic), name="topic-check")
+        if self._is_latest:
+            await self._await_start()
+
+    async def _await_start(self) -> None:
+        """Wait for the join, which fixes the start, but never for partitions that other members still hold."""
+        try:
+            async with time_limit(self._context.options.request_timeout_ms):
+                await self.member.answered.wait()
+        except TimeoutError:
+            raise self.last_error or RequestTimedOut("the group's coordinator did not respond in time") from None
+        if self.membership.may_have:
+            # A later lookup is as safe, but can include records from just before the join.
+            with suppress(TimeoutError):
+                async with time_limit(START_WAIT_MS):
+                    await self._has_fetched.wait()
 
     async def _warn_if_missing(self, topic: str) -> None:
         """Log a topic that does not exist or is hidden. The coordinator accepts any name and assigns nothing for it."""
@@ -214,6 +238,7 @@ class Assignment(PartitionSource):
     async def assigned(self, partitions: Collection[AssignedPartition]) -> None:
         """Read these from where the group is, or later, if a transaction may still change that."""
         places = await self._fetch_committed(partitions)
+        self._has_fetched.set()
         for topic in dict.fromkeys(item.topic for item in partitions):
             await self._get_to_know(topic)
         self.unstable.update(item for item in partitions if item not in places)
@@ -287,10 +312,11 @@ class Assignment(PartitionSource):
     async def _fetch_committed(
         self, partitions: Collection[AssignedPartition]
     ) -> Mapping[AssignedPartition, Position | None]:
-        is_latest = normalize_point(self._options.start) == "latest"
         while True:
             try:
-                return await self.commits.fetch(partitions, start_at_end=is_latest, on_refused=self._topic_refused)
+                return await self.commits.fetch(
+                    partitions, start_at_end=self._is_latest, on_refused=self._topic_refused
+                )
             except LogClusterError as error:
                 # A membership that is over is noticed by the heartbeats, which end this task.
                 logger.warning(

@@ -37,6 +37,7 @@ logger = logging.getLogger("logcluster.client")
 INSTANCE_PAUSE_MS: Final = 500
 WATCH_PAUSE_MS: Final = 200
 LEAVE_TIMEOUT_MS: Final = 2_000
+_REFUSALS: Final = (*ACCESS_ERRORS, GroupMaxSizeReached, LimitExceeded)
 
 
 class Reader(Protocol):
@@ -99,6 +100,8 @@ class Member:
         self._instance_deadline_ms: int | None = None
         self._was_refused = False
         self.stalls: Stalls[str] = Stalls(context.clock, action="join group")
+        self.answered = asyncio.Event()
+        """The coordinator has accepted or refused the member. Reading reports a refusal."""
         self.on_membership: Callable[[Membership], None] = lambda _membership: None
         """Told when the coordinator has answered, and when the membership is over."""
 
@@ -136,6 +139,8 @@ class Member:
                 response = await self._send(request)
             except LogClusterError as error:
                 attempt += 1
+                if isinstance(error, _REFUSALS) or (error.definite and not error.retriable):
+                    self.answered.set()
                 if not await self._failed(request, error, attempt):
                     return
                 continue
@@ -146,6 +151,7 @@ class Member:
             attempt = 0
             self._instance_deadline_ms = None
             has_changed = self.membership.answered(request, response)
+            self.answered.set()
             self.on_membership(self.membership)
             if has_changed:
                 self.begin_change()
@@ -173,7 +179,7 @@ class Member:
         if isinstance(error, UnreleasedInstanceId) and self._may_wait_for_instance():
             await self._pause(INSTANCE_PAUSE_MS)
             return True
-        if isinstance(error, (*ACCESS_ERRORS, GroupMaxSizeReached, LimitExceeded)):
+        if isinstance(error, _REFUSALS):
             await self._lose(self.membership.lose(is_forgotten=False))
             self.stalls.failed(request.group, error)
             self._was_refused = True

@@ -157,7 +157,7 @@ class Worker:
         self._scope.spawn(self._refresh(), name="refresh")
         try:
             async with time_limit(self._context.options.request_timeout_ms):
-                while not any(session.is_open for session, _ in self._sessions.values()):
+                while not self._has_started():
                     self.raise_problem()
                     self._news.clear()
                     await self._news.wait()
@@ -166,6 +166,15 @@ class Worker:
             raise errors[0] if errors else RequestTimedOut("no partition of the queue has a leader") from None
         self._start_background_renewal()
         self._scope.spawn(self._keep(), name="keep")  # it is known now how long a lock lasts
+
+    def _has_started(self) -> bool:
+        """Whether each topic has an open session, which fixes the start at `latest`, unless its brokers have failed."""
+        started: set[str] = set()
+        awaited: set[str] = set()
+        for broker_id, (session, _) in self._sessions.items():
+            if session.is_open or session.error is None:
+                (started if session.is_open else awaited).update(place.topic for place in self.places_at(broker_id))
+        return awaited <= started and any(session.is_open for session, _ in self._sessions.values())
 
     def _start_background_renewal(self) -> None:
         """Have somebody there for when the application does not let go of the event loop."""
@@ -358,6 +367,7 @@ class Worker:
         self._stalls.succeeded(f"broker {session.broker_id}")
 
     def _session_failed(self, session: Session, error: LogClusterError) -> None:
+        self._news.set()
         self._metadata.request_refresh()
         if self.problem is not None and self.problem is self._errors.get(session.broker_id):
             self.problem = None

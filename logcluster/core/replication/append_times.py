@@ -107,6 +107,15 @@ class AppendTimes:
         position = _position(periods, offset)
         return periods[position + 1] if position < len(periods) else 0
 
+    def end_as_of(self, time_ms: int) -> int:
+        """The end of the records that are known to have been stored by this time. Later ones never precede it."""
+        periods = self._periods
+        # From the end, so that an old period with a wrong time does not make all that follows it new.
+        for position in range(len(periods) - _FIELDS, -1, -_FIELDS):
+            if periods[position + 2] <= time_ms:
+                return periods[position]
+        return 0
+
     def _cover(self, end_offset: int, now_ms: int) -> None:
         if end_offset > self.end_offset:
             self._add(end_offset, min(self._periods[-1], now_ms) if self._periods else 0, now_ms)

@@ -1,7 +1,7 @@
 """Kafka consumers that default to `latest` skip nothing in a partition that they have never committed."""
 
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, TopicPartition
@@ -18,7 +18,7 @@ def cluster():
 
 def send(client, topic, value, partition):
     with client.producer() as producer:
-        producer.send(topic, value, partition=partition)
+        producer.send(topic, value, partition=partition, timestamp_ms=1_000)
 
 
 def poll_until(consumer, is_done):
@@ -46,6 +46,27 @@ def test_an_empty_and_an_added_partition_are_read_in_full_after_a_pause(cluster,
         consumer.subscribe([topic])
         messages = poll_until(consumer, lambda found: len(found) == 2)
     assert sorted(message.value() for message in messages) == [b"in the added one", b"in the empty one"]
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.parametrize("is_away", [False, True])
+def test_a_new_topic_that_matches_a_pattern_is_read_in_full(cluster, protocol, is_away):
+    client, settings = cluster
+    name = f"pattern-{protocol}-{is_away}"
+    settings = settings | {"group.id": name, "group.protocol": protocol, "topic.metadata.refresh.interval.ms": 1_000}
+    client.admin.create_topic(f"{name}-a", partitions=1)
+    with ExitStack() as stack:
+        consumer = stack.enter_context(closing(Consumer(settings)))
+        consumer.subscribe([f"^{name}-.*"])
+        assert not poll_until(consumer, lambda _: client.admin.groups.offsets(name))
+        if is_away:
+            stack.close()
+        client.admin.create_topic(f"{name}-b", partitions=1)
+        send(client, f"{name}-b", b"first", 0)
+        if is_away:
+            consumer = stack.enter_context(closing(Consumer(settings)))
+            consumer.subscribe([f"^{name}-.*"])
+        assert [message.value() for message in poll_until(consumer, bool)] == [b"first"]
 
 
 def test_a_group_is_told_of_records_that_were_deleted_unread(cluster):

@@ -6,7 +6,7 @@ import pytest
 from support.core.group_bench import Bench
 
 from logcluster.core.coordinators.groups.records import OffsetRecord
-from logcluster.core.coordinators.groups.starts import PROMPT_MS, Bounds
+from logcluster.core.coordinators.groups.starts import DISCOVERY_MS, Bounds
 from logcluster.core.coordinators.restored import restore_offsets
 from logcluster.wire.group_records import GroupRecordCodec
 
@@ -88,8 +88,9 @@ def test_a_late_start_goes_back_to_the_join_and_never_replaces_a_commit():
     bench = Bench(t=2, u=1)
     joined_ms = bench.wall_ms
     bench.join("a", "t")
-    assert prepare(bench, "t-0 u-0", "latest") == {bench.part("t-0"): None}
-    bench.pass_time(PROMPT_MS + 1)
+    assert prepare(bench, "t-0 u-0", "latest") == {bench.part("t-0"): joined_ms}
+    bench.pass_time(5_000)
+    bench.fail_over()
     assert prepare(bench, "t-0", "latest") == {bench.part("t-0"): joined_ms}
     bench.commit("a", "t-1", 2)
     for word in ("t-0", "t-1"):
@@ -98,7 +99,8 @@ def test_a_late_start_goes_back_to_the_join_and_never_replaces_a_commit():
 
 
 @pytest.mark.parametrize(
-    ("bounds", "stored"), [((0, 0, 0), 0), ((5, 5, 5), 5), ((0, 0, 9), 0), ((0, 9, 9), None), ((5, 5, 9), None)]
+    ("bounds", "stored"),
+    [((0, 0, 0), 0), ((5, 5, 5), 5), ((0, 0, 9), 0), ((5, 0, 9), 5), ((0, 9, 9), None), ((5, 3, 9), None)],
 )
 def test_a_kafka_client_gets_a_start_only_where_its_reset_policy_makes_no_difference(bounds, stored):
     bench = Bench(t=1)
@@ -107,8 +109,59 @@ def test_a_kafka_client_gets_a_start_only_where_its_reset_policy_makes_no_differ
     assert bench.fetch("t-0") == {"t-0": stored}
 
 
+def test_a_group_without_members_keeps_its_last_subscription():
+    bench = Bench(t=1, log_old=1)
+    bench.join("a", "t", "awaited", "dropped", regex="log_.*")
+    bench.leave("a")
+    for name in ("awaited", "dropped", "log_new", "other"):
+        bench.topics.create(name, 1)
+    bench.sweep()
+    bench.fail_over()
+    bench.join("b", "t", "awaited", "other", regex="log_.*")
+    assert bench.fetch() == {"awaited-0": 0, "log_new-0": 0}
+
+
+@pytest.mark.parametrize("age_ms", [1_000, 100 * DISCOVERY_MS])
+@pytest.mark.parametrize("keeps_topic", [False, True])
+def test_a_topic_that_a_kafka_client_adds_is_new_only_if_a_pattern_could_have_missed_it(age_ms, keeps_topic):
+    bench = Bench(t=1, u=1)
+    began_ms = bench.wall_ms
+    bench.join("a", "t")
+    bench.pass_time(age_ms)
+    bench.leave("a")
+    unseen_ms = max(began_ms, bench.wall_ms - DISCOVERY_MS)
+    bench.pass_time(5 * DISCOVERY_MS)
+    bench.join("b", "u", *["t"] * keeps_topic)
+    assert prepare(bench, "u-0", "unknown") == {bench.part("u-0"): unseen_ms if keeps_topic else bench.wall_ms}
+    assert prepare(bench, "u-0", "latest") == {bench.part("u-0"): bench.wall_ms}
+
+
+def test_a_new_topic_is_new_although_the_cleanup_sees_it_before_the_assignment():
+    bench = Bench()
+    joined_ms = bench.wall_ms
+    bench.join("a", regex="t")
+    bench.topics.create("t", 1)
+    bench.pass_time(1_000)
+    bench.sweep()
+    bench.look_at_topics()
+    bench.beat("a")
+    assert prepare(bench, "t-0", "latest") == {bench.part("t-0"): joined_ms}
+
+
+def test_a_group_whose_offsets_were_deleted_starts_anew():
+    bench = Bench(t=1)
+    bench.join("a", "t")
+    bench.commit("a", "t-0", 5)
+    bench.leave("a")
+    bench.delete_offsets(("t", None, 0))
+    bench.pass_time(1_000)
+    bench.join("b", "t")
+    for start in ("latest", "unknown"):
+        assert prepare(bench, "t-0", start) == {bench.part("t-0"): bench.wall_ms}
+
+
 def test_the_known_topics_are_stored():
     bench, codec = Bench(t=1), GroupRecordCodec()
-    bench.join("a", "t", "missing")
+    bench.join("a", "t", "missing", regex="u.*")
     for record in bench.store.values():
         assert codec.decode(*codec.encode(record)) == record

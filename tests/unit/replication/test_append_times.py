@@ -63,3 +63,8 @@ def test_a_follower_that_only_adopts_times_keeps_a_bounded_number():
     assert len(follower) <= PERIODS_MAX
     now_ms = 3 * PERIODS_MAX * 1_000
     assert all(follower.latest_ms(offset, offset + 1, now_ms) >= offset * 1_000 for offset in range(3 * PERIODS_MAX))
+
+
+def test_the_end_as_of_a_time_is_never_after_a_later_record():
+    times = AppendTimes([2, 90_000, 90_000, 5, 1_000, 1_400, 9, 2_000, 2_000])  # the first is from a wrong clock
+    assert [times.end_as_of(time_ms) for time_ms in (999, 1_200, 1_400, 1_999, 2_000)] == [0, 0, 5, 5, 9]

@@ -45,8 +45,7 @@ class EndOffsets:
         What cannot be found out is left out. Cancellation: atomic.
         """
         doubtful = [key for key, offset in wanted if not self._is_known_to_reach(key, offset)]
-        found = await self._look_up(dict.fromkeys(doubtful, _LATEST), pb.ISOLATION_READ_UNCOMMITTED)
-        return {key: offset for key, offset in found.items() if offset is not None}
+        return await self._look_up(dict.fromkeys(doubtful, _LATEST), pb.ISOLATION_READ_UNCOMMITTED)
 
     def _is_known_to_reach(self, key: TopicIdPartition, offset: int) -> bool:
         try:
@@ -57,22 +56,19 @@ class EndOffsets:
     async def bounds(self, wanted: Wanted) -> dict[TopicIdPartition, Bounds]:
         """Return the bounds of the partitions whose leaders answer. Cancellation: atomic."""
         isolation = pb.ISOLATION_READ_COMMITTED
-        # The end comes first, so that no record can arrive between a search without a result and the end.
         ends = await self._look_up(dict.fromkeys(wanted, _LATEST), isolation)
         starts = await self._look_up(dict.fromkeys(ends, _EARLIEST), isolation)
-        times = {key: {"timestamp_ms": time_ms} for key in starts if (time_ms := wanted[key]) is not None}
-        by_time = await self._look_up(times, isolation)
-        bounds: dict[TopicIdPartition, Bounds] = {}
-        for key, start in starts.items():
-            end, new = ends[key], by_time.get(key)
-            if start is not None and end is not None and (key in by_time or key not in times):
-                bounds[key] = Bounds(start, end if new is None else min(new, end), end)
-        return bounds
+        earlier = await self._look_up({key: {**_LATEST, "as_of_ms": wanted[key]} for key in starts}, isolation)
+        return {key: Bounds(starts[key], new, ends[key]) for key, new in earlier.items()}
+
+    def has_leader(self, key: TopicIdPartition) -> bool:
+        registration = self._image().partition(*key)
+        return registration is not None and registration.leader_id is not None
 
     async def _look_up(
         self, queries: Mapping[TopicIdPartition, _Query], isolation: pb.Isolation.ValueType
-    ) -> dict[TopicIdPartition, int | None]:
-        """Omit the partitions that fail. None means that no record matches."""
+    ) -> dict[TopicIdPartition, int]:
+        """Omit the partitions that fail."""
         if not queries:
             return {}
         by_leader: dict[int, list[pb.ListOffsetsPartition]] = {}
@@ -88,9 +84,9 @@ class EndOffsets:
 
     async def _ask(
         self, leader_id: int, partitions: list[pb.ListOffsetsPartition], isolation: pb.Isolation.ValueType
-    ) -> dict[TopicIdPartition, int | None]:
+    ) -> dict[TopicIdPartition, int]:
         probe("coordinator.commit.end_offset_asked")
-        found: dict[TopicIdPartition, int | None] = {}
+        found: dict[TopicIdPartition, int] = {}
         broker = self._image().brokers.get(leader_id)
         if broker is None:
             return found
@@ -105,5 +101,5 @@ class EndOffsets:
                 for asked, answer in zip(some, response.partitions, strict=False):
                     if not answer.HasField("error"):
                         key = TopicIdPartition(TopicId(asked.topic_id), asked.partition)
-                        found[key] = answer.offset if answer.HasField("offset") else None
+                        found[key] = answer.offset
         return found

@@ -47,7 +47,7 @@ from logcluster.core.coordinators.groups.requests import (
     Topics,
 )
 from logcluster.core.coordinators.machine import Result
-from logcluster.model.errors import LeaderNotAvailable, LogClusterError, UnknownMemberId
+from logcluster.model.errors import CoordinatorLoadInProgress, LeaderNotAvailable, LogClusterError, UnknownMemberId
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
@@ -255,6 +255,9 @@ class LocalGroupHost(Listener):
         unreached = await self._store_starts(request.group, missing, request.start, timeout_ms)
         found = await self._fetch(request, timeout_ms)
         if request.start == "unknown":
+            # A Kafka client can wait only with all its partitions, so it does not wait for one that is offline.
+            if any(self._end_offsets.has_leader(key) for key in unreached):
+                raise CoordinatorLoadInProgress("the start of a partition cannot be looked up yet")
             return found
         return tuple(
             replace(item, error=LeaderNotAvailable(f"the end of {item.topic}-{item.partition} cannot be looked up"))

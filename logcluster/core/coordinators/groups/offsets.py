@@ -47,7 +47,7 @@ from logcluster.core.coordinators.groups.requests import (
     GroupSettings,
     Topics,
 )
-from logcluster.core.coordinators.groups.starts import follow_topics, is_followed
+from logcluster.core.coordinators.groups.starts import follow_topics, is_followed, start_anew
 from logcluster.core.coordinators.machine import Result
 from logcluster.model.errors import (
     FencedMemberEpoch,
@@ -377,6 +377,7 @@ def delete_offsets(group: Group, request: DeleteOffsets, context: Context) -> Re
         for item in found:
             draft.put(OffsetRecord(group=group.name, partition=item, value=None))
     if count:
+        start_anew(draft, {offset.topic for key, offset in group.offsets.items() if key not in draft.group.offsets})
         draft.event("reset", f"committed offsets of {count} partitions were deleted")
     return Result(records=draft.finish(), response=CommitResult(errors=tuple(errors)))
 
@@ -487,6 +488,8 @@ def sweep(group: Group, context: Context) -> Result[GroupStateRecord, int]:
     draft = Draft(group, context)
     for partition in expired:
         draft.put(OffsetRecord(group=group.name, partition=partition, value=None))
+    # A deleted topic is still awaited.
+    start_anew(draft, {name for key in expired if (name := context.topics.name(key.topic_id))})
     follow_topics(draft, context.topics)
     if expired:
         draft.event("expired", f"committed offsets of {len(expired)} partitions expired, or their topics were deleted")

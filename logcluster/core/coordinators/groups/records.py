@@ -39,6 +39,34 @@ class TopicSize:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class KnownTopic:
+    """A topic as a group last saw it; see `starts`. A missing one has an empty ID.
+
+    Args:
+        subscribed_ms: when the group subscribed to it, or 0 if it has not.
+        unseen_ms: if it has no records from before this time, a Kafka client may have awaited it by a pattern.
+    """
+
+    topic_id: TopicId
+    partitions: int
+    subscribed_ms: int = 0
+    unseen_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KnownTopics:
+    """What a group subscribes to or has offsets in. A group without members keeps its last subscription.
+
+    Args:
+        first_joined_ms: when the group got its first member, or 0 if it has had none.
+    """
+
+    by_name: Mapping[str, KnownTopic] = field(default_factory=dict)
+    regexes: tuple[str, ...] = ()
+    first_joined_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Generation:
     """The result of the last rebalance of a classic group. Its number is the group epoch.
 
@@ -67,8 +95,7 @@ class GroupValue:
         empty_since_ms: a wall-clock time; None while there are members.
         topics: the topics for which the target assignment was computed, by topic ID.
         generation: set for a classic group; None with server-side assignment.
-        known_topics: by name, the topics that the group subscribes to or has offsets in, as it last saw them. A missing
-            one has an empty ID. None if they have not been recorded yet; see `starts`.
+        known_topics: None if they have not been recorded yet.
     """
 
     group_epoch: int = 0
@@ -78,7 +105,7 @@ class GroupValue:
     next_event_sequence: int = 1
     topics: Mapping[TopicId, TopicSize] = field(default_factory=dict)
     generation: Generation | None = None
-    known_topics: Mapping[str, TopicSize] | None = None
+    known_topics: KnownTopics | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,15 +3,17 @@
 A client that resolves `latest` by itself skips whatever arrives before it does so. The coordinator therefore stores the
 start as an ordinary offset in three cases:
 
-- A partition or topic is created while the group reads or awaits it. It starts at offset 0.
-- A native member asks to start at the end. It starts where the partition ended when the member joined.
-- A Kafka client asks for the offset of a partition that has no records from before the member joined. The protocol does
-  not carry `auto.offset.reset`, but `earliest` and `latest` then mean the same.
+- A partition or topic is created that the group's subscription covers, also while it has no members. It starts at 0.
+- A native member asks to start at the end. It starts where the partition ended when the group subscribed.
+- A Kafka client asks for the offset of a partition that has no earlier records. The protocol does not carry
+  `auto.offset.reset`, but `earliest` and `latest` then mean the same.
+
+Records are earlier or later by the time of their append, never by their timestamps.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cache
 from typing import Final, NamedTuple
@@ -19,22 +21,28 @@ from typing import Final, NamedTuple
 from logcluster.core.coordinators.groups.consumer_protocol import CONSUMER, subscribed_topics
 from logcluster.core.coordinators.groups.draft import Draft
 from logcluster.core.coordinators.groups.group import Group
-from logcluster.core.coordinators.groups.records import GroupStateRecord, OffsetRecord, OffsetValue, TopicSize
+from logcluster.core.coordinators.groups.records import (
+    GroupStateRecord,
+    KnownTopic,
+    KnownTopics,
+    OffsetRecord,
+    OffsetValue,
+)
 from logcluster.core.coordinators.groups.requests import Context, Start, Topics
 from logcluster.core.coordinators.machine import Result
 from logcluster.model.ids import TopicId, TopicIdPartition
 
-PROMPT_MS: Final = 1_000
-"""For this long after a member has joined, a partition's end counts as its end at that time."""
+DISCOVERY_MS: Final = 3_600_000
+"""How late a Kafka client may notice a topic that matches its pattern. It is librdkafka's longest refresh interval."""
 _MISSING: Final = TopicId(b"")
 
 _Matching = Callable[[str], Iterable[str]]
-Wanted = dict[TopicIdPartition, int | None]
-"""Partitions to look up. A time means that records from then on are new, although they precede the end."""
+Wanted = dict[TopicIdPartition, int]
+"""Partitions to look up, each with the time after which records are new."""
 
 
 class Bounds(NamedTuple):
-    """A partition's first offset, the offset of its first new record or else its end, and its end."""
+    """A partition's first offset, the end of its old records, which can be lower, and its end."""
 
     earliest: int
     new: int
@@ -58,35 +66,77 @@ def _subscribed_since(group: Group, matching: _Matching) -> dict[str, int]:
     return since
 
 
+def _known(group: Group) -> KnownTopics | None:
+    return None if group.value is None else group.value.known_topics
+
+
 def is_followed(group: Group, name: str, topics: Topics) -> bool:
     """Return whether the group knows the topic as it is now."""
-    known = None if group.value is None or group.value.known_topics is None else group.value.known_topics.get(name)
-    return known is not None and (known.topic_id, known.partitions) == topics.size(name)
+    topic = None if (known := _known(group)) is None else known.by_name.get(name)
+    return topic is not None and (topic.topic_id, topic.partitions) == topics.size(name)
 
 
 def follow_topics(draft: Draft, topics: Topics) -> None:
     """Start the partitions that were created since the last call, and record the group's topics as they are now."""
-    group, before = draft.group, draft.value.known_topics
+    group = draft.group
     if group.value is None:
         return
+    before = group.value.known_topics or KnownTopics()
     matching = cache(topics.matching)
     with_offsets = {offset.topic for offset in group.offsets.values()}
-    # A name that an earlier member's expression matches, and that was not known, is that of a new topic.
-    awaited = {name for one in draft.before.members.values() if one.topic_regex for name in matching(one.topic_regex)}
-    known: dict[str, TopicSize] = {}
-    for name in sorted(with_offsets | _subscribed_since(group, matching).keys()):
+    joined = _subscribed_since(group, matching)
+    # A name that an earlier expression matches, and that was not known, is that of a new topic.
+    awaited = {name for regex in before.regexes for name in matching(regex)}
+    unseen_ms = _unseen_since_ms(draft, before, joined, topics)
+    # Other topics of a group without members stay as they were, until a member shows whether it still reads them.
+    has_members = bool(group.members or group.classic_members)
+    known = {} if has_members else {name: one for name, one in before.by_name.items() if one.subscribed_ms}
+    for name in sorted(with_offsets | joined.keys()):
+        old = before.by_name.get(name)
         topic_id, count = topics.size(name) or (_MISSING, 0)
-        known[name] = TopicSize(topic=name, topic_id=topic_id, partitions=count)
-        if before is None or (name not in before and name not in awaited):
+        known[name] = KnownTopic(topic_id=topic_id, partitions=count)
+        if old is not None and old.subscribed_ms:
+            known[name] = replace(old, topic_id=topic_id, partitions=count)
+        elif old is None and name in awaited:
+            known[name] = replace(known[name], subscribed_ms=before.first_joined_ms, unseen_ms=before.first_joined_ms)
+        elif name in joined:
+            subscribed_ms = draft.wall_ms if group.value.known_topics else joined[name]
+            since_ms = subscribed_ms if old else min(unseen_ms, joined[name])
+            known[name] = replace(known[name], subscribed_ms=subscribed_ms, unseen_ms=since_ms)
+        if old is None and name not in awaited:
             continue
-        old_count = before[name].partitions if name in before and before[name].topic_id == topic_id else 0
+        old_count = old.partitions if old is not None and old.topic_id == topic_id else 0
         may_read = name in with_offsets or bool(group.classic_members) or topic_id in group.value.topics
         # ablation added-partition-start: False
         if old_count < count and may_read and not topics.is_copy(topic_id):
             for index in range(old_count, count):
                 if (partition := TopicIdPartition(topic_id, index)) not in group.offsets:
                     _put(draft, partition, name, 0)
-    draft.set_value(replace(draft.value, known_topics=known))
+    if has_members:
+        regexes = tuple(sorted({one.topic_regex for one in group.members.values() if one.topic_regex}))
+        before = replace(before, regexes=regexes, first_joined_ms=before.first_joined_ms or draft.wall_ms)
+    draft.set_value(replace(draft.value, known_topics=replace(before, by_name=known)))
+
+
+def _unseen_since_ms(draft: Draft, before: KnownTopics, names: Collection[str], topics: Topics) -> int:
+    """Return since when a topic may have matched a pattern without appearing in the group's subscription.
+
+    Most Kafka clients match patterns themselves and send only names. A group that has dropped all its topics has
+    changed its subscription instead.
+    """
+    earlier = {name for name, one in before.by_name.items() if one.subscribed_ms and topics.size(name)}
+    if draft.before.value is None or not before.first_joined_ms or (earlier and earlier.isdisjoint(names)):
+        return draft.wall_ms
+    return max(before.first_joined_ms, (draft.before.value.empty_since_ms or draft.wall_ms) - DISCOVERY_MS)
+
+
+def start_anew(draft: Draft, names: Collection[str]) -> None:
+    """Forget when the group subscribed to these topics, because it has given up offsets in them."""
+    if (known := draft.value.known_topics) is not None:
+        reset = {
+            name: replace(one, subscribed_ms=0, unseen_ms=0) for name, one in known.by_name.items() if name in names
+        }
+        draft.set_value(replace(draft.value, known_topics=replace(known, by_name={**known.by_name, **reset})))
 
 
 def _put(draft: Draft, partition: TopicIdPartition, name: str, offset: int) -> None:
@@ -107,13 +157,16 @@ def prepare(
     """Start the added partitions, and return those of the others whose start depends on their logs."""
     draft, wanted = Draft(group, context), Wanted()
     follow_topics(draft, context.topics)
-    since = _subscribed_since(group, context.topics.matching)
-    begun = {partition.topic_id for partition in group.offsets}
+    joined, known = _subscribed_since(group, context.topics.matching), _known(draft.group)
     for partition in partitions:
-        joined_ms = since.get(context.topics.name(partition.topic_id) or "")
-        if joined_ms is not None and _needs_start(draft.group, partition, start):
-            is_late = partition.topic_id in begun or context.wall_ms - joined_ms > PROMPT_MS
-            wanted[partition] = joined_ms if is_late else None
+        name = context.topics.name(partition.topic_id) or ""
+        if known is None or name not in joined or not _needs_start(draft.group, partition, start):
+            continue
+        if partition in group.offsets or context.topics.is_copy(partition.topic_id):
+            wanted[partition] = context.wall_ms  # the offset was withdrawn, or the records are old despite their append
+        else:
+            topic = known.by_name[name]
+            wanted[partition] = topic.subscribed_ms if start == "latest" else topic.unseen_ms
     return Result(records=draft.finish(), response=wanted)
 
 
@@ -124,8 +177,7 @@ def store(
     draft = Draft(group, context)
     for partition, bounds in sorted(found.items()):
         name = context.topics.name(partition.topic_id)
-        # If retention has deleted the older records, the remaining ones do not show that the topic is new.
-        is_all_new = bounds.new == 0 or bounds.earliest == bounds.latest
+        is_all_new = bounds.new in {0, bounds.earliest} or bounds.earliest == bounds.latest
         if name and group.member_count and _needs_start(group, partition, start) and (start == "latest" or is_all_new):
-            _put(draft, partition, name, bounds.new)
+            _put(draft, partition, name, max(bounds.new, bounds.earliest))
     return Result(records=draft.finish(), response=None)

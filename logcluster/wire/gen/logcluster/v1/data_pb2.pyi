@@ -668,6 +668,7 @@ class ListOffsetsPartition(_message.Message):
     POSITION_FIELD_NUMBER: _builtins.int
     TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    AS_OF_MS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     leader_epoch: _builtins.int
@@ -676,6 +677,10 @@ class ListOffsetsPartition(_message.Message):
     """Selects the first record whose timestamp is at or after this time."""
     topic_id: _builtins.bytes
     """As in PartitionProduce."""
+    as_of_ms: _builtins.int
+    """With OFFSET_POSITION_LATEST: selects the end as it was at this time, by when the cluster stored
+    the records. The result can be slightly earlier, and can precede the first readable offset.
+    """
     def __init__(
         self,
         *,
@@ -685,17 +690,22 @@ class ListOffsetsPartition(_message.Message):
         position: Global___OffsetPosition.ValueType = ...,
         timestamp_ms: _builtins.int = ...,
         topic_id: _builtins.bytes | None = ...,
+        as_of_ms: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "leader_epoch", b"leader_epoch", "position", b"position", "query", b"query", "timestamp_ms", b"timestamp_ms", "topic_id", b"topic_id"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_as_of_ms", b"_as_of_ms", "_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "as_of_ms", b"as_of_ms", "leader_epoch", b"leader_epoch", "position", b"position", "query", b"query", "timestamp_ms", b"timestamp_ms", "topic_id", b"topic_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "leader_epoch", b"leader_epoch", "partition", b"partition", "position", b"position", "query", b"query", "timestamp_ms", b"timestamp_ms", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_as_of_ms", b"_as_of_ms", "_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "as_of_ms", b"as_of_ms", "leader_epoch", b"leader_epoch", "partition", b"partition", "position", b"position", "query", b"query", "timestamp_ms", b"timestamp_ms", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__as_of_ms: _TypeAlias = _typing.Literal["as_of_ms"]  # noqa: Y015
+    _WhichOneofArgType__as_of_ms: _TypeAlias = _typing.Literal["_as_of_ms", b"_as_of_ms"]  # noqa: Y015
     _WhichOneofReturnType__leader_epoch: _TypeAlias = _typing.Literal["leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__leader_epoch: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch"]  # noqa: Y015
     _WhichOneofReturnType__topic_id: _TypeAlias = _typing.Literal["topic_id"]  # noqa: Y015
     _WhichOneofArgType__topic_id: _TypeAlias = _typing.Literal["_topic_id", b"_topic_id"]  # noqa: Y015
     _WhichOneofReturnType_query: _TypeAlias = _typing.Literal["position", "timestamp_ms"]  # noqa: Y015
     _WhichOneofArgType_query: _TypeAlias = _typing.Literal["query", b"query"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__as_of_ms) -> _WhichOneofReturnType__as_of_ms | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__leader_epoch) -> _WhichOneofReturnType__leader_epoch | None: ...
     @_typing.overload

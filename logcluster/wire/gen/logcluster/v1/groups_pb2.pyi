@@ -514,8 +514,8 @@ class FetchOffsetsRequest(_message.Message):
     """
     start_at_end: _builtins.bool
     """For a member that starts at the latest offset. In each named partition that is assigned and has
-    no offset, the coordinator first commits the end that it had when the members joined. Until that
-    can be looked up, the partition fails with LeaderNotAvailable. Requires READ on the group.
+    no offset, the coordinator first commits the end that it had when the group subscribed. Until
+    that can be looked up, the partition fails with LeaderNotAvailable. Requires READ on the group.
     """
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicPartitions]:

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*logcluster/internal/v1/group_records.proto\x12\x16logcluster.internal.v1\"\xd2\x02\n\nGroupValue\x12\x13\n\x0bgroup_epoch\x18\x01 \x01(\x05\x12\x0c\n\x04type\x18\x02 \x01(\t\x12\x10\n\x08\x61ssignor\x18\x03 \x01(\t\x12\x18\n\x10\x61ssignment_epoch\x18\x04 \x01(\x05\x12\x1b\n\x0e\x65mpty_since_ms\x18\x05 \x01(\x03H\x00\x88\x01\x01\x12\x1b\n\x13next_event_sequence\x18\x06 \x01(\x03\x12\x31\n\x06topics\x18\x07 \x03(\x0b\x32!.logcluster.internal.v1.TopicSize\x12:\n\x07\x63lassic\x18\x08 \x01(\x0b\x32).logcluster.internal.v1.ClassicGeneration\x12\x39\n\x0cknown_topics\x18\t \x01(\x0b\x32#.logcluster.internal.v1.KnownTopicsB\x11\n\x0f_empty_since_ms\"@\n\x0bKnownTopics\x12\x31\n\x06topics\x18\x01 \x03(\x0b\x32!.logcluster.internal.v1.TopicSize\"p\n\x11\x43lassicGeneration\x12\x15\n\rprotocol_type\x18\x01 \x01(\t\x12\x10\n\x08protocol\x18\x02 \x01(\t\x12\x11\n\tleader_id\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x0f\n\x07is_over\x18\x05 \x01(\x08\"@\n\tTopicSize\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x12\n\npartitions\x18\x03 \x01(\x05\"\x81\x02\n\x0bMemberValue\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x0f\n\x07rack_id\x18\x02 \x01(\t\x12\x11\n\tclient_id\x18\x03 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x04 \x01(\t\x12\x0e\n\x06topics\x18\x05 \x03(\t\x12\x13\n\x0btopic_regex\x18\x06 \x01(\t\x12\x10\n\x08\x61ssignor\x18\x07 \x01(\t\x12\x1a\n\x12session_timeout_ms\x18\x08 \x01(\x05\x12\x1c\n\x14rebalance_timeout_ms\x18\t \x01(\x05\x12\x11\n\tjoined_ms\x18\n \x01(\x03\x12\x11\n\tprincipal\x18\x0b \x01(\t\x12\r\n\x05roles\x18\x0c \x03(\t\"\x81\x02\n\x12\x43lassicMemberValue\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x11\n\tclient_id\x18\x02 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x03 \x01(\t\x12\x1a\n\x12session_timeout_ms\x18\x04 \x01(\x05\x12\x1c\n\x14rebalance_timeout_ms\x18\x05 \x01(\x05\x12:\n\tprotocols\x18\x06 \x03(\x0b\x32\'.logcluster.internal.v1.ClassicProtocol\x12\x12\n\nassignment\x18\x07 \x01(\x0c\x12\x11\n\tjoined_ms\x18\x08 \x01(\x03\x12\x11\n\tprincipal\x18\t \x01(\t\"1\n\x0f\x43lassicProtocol\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08metadata\x18\x02 \x01(\x0c\"\\\n\x0cPartitionSet\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x12\n\npartitions\x18\x03 \x03(\x05\x12\x17\n\x0f\x61ssigned_epochs\x18\x04 \x03(\x05\"G\n\x0bTargetValue\x12\x38\n\npartitions\x18\x01 \x03(\x0b\x32$.logcluster.internal.v1.PartitionSet\"\xe4\x01\n\x0c\x43urrentValue\x12\x14\n\x0cmember_epoch\x18\x01 \x01(\x05\x12\x1d\n\x15previous_member_epoch\x18\x02 \x01(\x05\x12\r\n\x05state\x18\x03 \x01(\t\x12\x36\n\x08\x61ssigned\x18\x04 \x03(\x0b\x32$.logcluster.internal.v1.PartitionSet\x12\x36\n\x08revoking\x18\x05 \x03(\x0b\x32$.logcluster.internal.v1.PartitionSet\x12\x0f\n\x07is_away\x18\x06 \x01(\x08\x12\x0f\n\x07version\x18\x07 \x01(\x03\"\x82\x01\n\x0bOffsetValue\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x19\n\x0cleader_epoch\x18\x02 \x01(\x05H\x00\x88\x01\x01\x12\x10\n\x08metadata\x18\x03 \x01(\t\x12\x16\n\x0e\x63ommit_time_ms\x18\x04 \x01(\x03\x12\r\n\x05topic\x18\x05 \x01(\tB\x0f\n\r_leader_epoch\"\x8b\x01\n\x12PendingOffsetValue\x12\x16\n\x0eproducer_epoch\x18\x01 \x01(\x05\x12\x18\n\x10transactional_id\x18\x02 \x01(\t\x12\x33\n\x06offset\x18\x03 \x01(\x0b\x32#.logcluster.internal.v1.OffsetValue\x12\x0e\n\x06number\x18\x04 \x01(\x03\"\xa7\x02\n\nEventValue\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x13\n\x0bgroup_epoch\x18\x03 \x01(\x05\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x11\n\tmember_id\x18\x05 \x01(\t\x12\x13\n\x0binstance_id\x18\x06 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x07 \x01(\t\x12Q\n\x10partition_counts\x18\x08 \x03(\x0b\x32\x37.logcluster.internal.v1.EventValue.PartitionCountsEntry\x12\r\n\x05moved\x18\t \x01(\x05\x1a\x36\n\x14PartitionCountsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n*logcluster/internal/v1/group_records.proto\x12\x16logcluster.internal.v1\"\xd2\x02\n\nGroupValue\x12\x13\n\x0bgroup_epoch\x18\x01 \x01(\x05\x12\x0c\n\x04type\x18\x02 \x01(\t\x12\x10\n\x08\x61ssignor\x18\x03 \x01(\t\x12\x18\n\x10\x61ssignment_epoch\x18\x04 \x01(\x05\x12\x1b\n\x0e\x65mpty_since_ms\x18\x05 \x01(\x03H\x00\x88\x01\x01\x12\x1b\n\x13next_event_sequence\x18\x06 \x01(\x03\x12\x31\n\x06topics\x18\x07 \x03(\x0b\x32!.logcluster.internal.v1.TopicSize\x12:\n\x07\x63lassic\x18\x08 \x01(\x0b\x32).logcluster.internal.v1.ClassicGeneration\x12\x39\n\x0cknown_topics\x18\t \x01(\x0b\x32#.logcluster.internal.v1.KnownTopicsB\x11\n\x0f_empty_since_ms\"k\n\x0bKnownTopics\x12\x32\n\x06topics\x18\x01 \x03(\x0b\x32\".logcluster.internal.v1.KnownTopic\x12\x0f\n\x07regexes\x18\x02 \x03(\t\x12\x17\n\x0f\x66irst_joined_ms\x18\x03 \x01(\x03\"k\n\nKnownTopic\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x12\n\npartitions\x18\x03 \x01(\x05\x12\x15\n\rsubscribed_ms\x18\x04 \x01(\x03\x12\x11\n\tunseen_ms\x18\x05 \x01(\x03\"p\n\x11\x43lassicGeneration\x12\x15\n\rprotocol_type\x18\x01 \x01(\t\x12\x10\n\x08protocol\x18\x02 \x01(\t\x12\x11\n\tleader_id\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x0f\n\x07is_over\x18\x05 \x01(\x08\"@\n\tTopicSize\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x12\n\npartitions\x18\x03 \x01(\x05\"\x81\x02\n\x0bMemberValue\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x0f\n\x07rack_id\x18\x02 \x01(\t\x12\x11\n\tclient_id\x18\x03 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x04 \x01(\t\x12\x0e\n\x06topics\x18\x05 \x03(\t\x12\x13\n\x0btopic_regex\x18\x06 \x01(\t\x12\x10\n\x08\x61ssignor\x18\x07 \x01(\t\x12\x1a\n\x12session_timeout_ms\x18\x08 \x01(\x05\x12\x1c\n\x14rebalance_timeout_ms\x18\t \x01(\x05\x12\x11\n\tjoined_ms\x18\n \x01(\x03\x12\x11\n\tprincipal\x18\x0b \x01(\t\x12\r\n\x05roles\x18\x0c \x03(\t\"\x81\x02\n\x12\x43lassicMemberValue\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x11\n\tclient_id\x18\x02 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x03 \x01(\t\x12\x1a\n\x12session_timeout_ms\x18\x04 \x01(\x05\x12\x1c\n\x14rebalance_timeout_ms\x18\x05 \x01(\x05\x12:\n\tprotocols\x18\x06 \x03(\x0b\x32\'.logcluster.internal.v1.ClassicProtocol\x12\x12\n\nassignment\x18\x07 \x01(\x0c\x12\x11\n\tjoined_ms\x18\x08 \x01(\x03\x12\x11\n\tprincipal\x18\t \x01(\t\"1\n\x0f\x43lassicProtocol\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08metadata\x18\x02 \x01(\x0c\"\\\n\x0cPartitionSet\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x12\n\npartitions\x18\x03 \x03(\x05\x12\x17\n\x0f\x61ssigned_epochs\x18\x04 \x03(\x05\"G\n\x0bTargetValue\x12\x38\n\npartitions\x18\x01 \x03(\x0b\x32$.logcluster.internal.v1.PartitionSet\"\xe4\x01\n\x0c\x43urrentValue\x12\x14\n\x0cmember_epoch\x18\x01 \x01(\x05\x12\x1d\n\x15previous_member_epoch\x18\x02 \x01(\x05\x12\r\n\x05state\x18\x03 \x01(\t\x12\x36\n\x08\x61ssigned\x18\x04 \x03(\x0b\x32$.logcluster.internal.v1.PartitionSet\x12\x36\n\x08revoking\x18\x05 \x03(\x0b\x32$.logcluster.internal.v1.PartitionSet\x12\x0f\n\x07is_away\x18\x06 \x01(\x08\x12\x0f\n\x07version\x18\x07 \x01(\x03\"\x82\x01\n\x0bOffsetValue\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x19\n\x0cleader_epoch\x18\x02 \x01(\x05H\x00\x88\x01\x01\x12\x10\n\x08metadata\x18\x03 \x01(\t\x12\x16\n\x0e\x63ommit_time_ms\x18\x04 \x01(\x03\x12\r\n\x05topic\x18\x05 \x01(\tB\x0f\n\r_leader_epoch\"\x8b\x01\n\x12PendingOffsetValue\x12\x16\n\x0eproducer_epoch\x18\x01 \x01(\x05\x12\x18\n\x10transactional_id\x18\x02 \x01(\t\x12\x33\n\x06offset\x18\x03 \x01(\x0b\x32#.logcluster.internal.v1.OffsetValue\x12\x0e\n\x06number\x18\x04 \x01(\x03\"\xa7\x02\n\nEventValue\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x13\n\x0bgroup_epoch\x18\x03 \x01(\x05\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x11\n\tmember_id\x18\x05 \x01(\t\x12\x13\n\x0binstance_id\x18\x06 \x01(\t\x12\x13\n\x0b\x63lient_host\x18\x07 \x01(\t\x12Q\n\x10partition_counts\x18\x08 \x03(\x0b\x32\x37.logcluster.internal.v1.EventValue.PartitionCountsEntry\x12\r\n\x05moved\x18\t \x01(\x05\x1a\x36\n\x14PartitionCountsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -26,29 +26,31 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GROUPVALUE']._serialized_start=71
   _globals['_GROUPVALUE']._serialized_end=409
   _globals['_KNOWNTOPICS']._serialized_start=411
-  _globals['_KNOWNTOPICS']._serialized_end=475
-  _globals['_CLASSICGENERATION']._serialized_start=477
-  _globals['_CLASSICGENERATION']._serialized_end=589
-  _globals['_TOPICSIZE']._serialized_start=591
-  _globals['_TOPICSIZE']._serialized_end=655
-  _globals['_MEMBERVALUE']._serialized_start=658
-  _globals['_MEMBERVALUE']._serialized_end=915
-  _globals['_CLASSICMEMBERVALUE']._serialized_start=918
-  _globals['_CLASSICMEMBERVALUE']._serialized_end=1175
-  _globals['_CLASSICPROTOCOL']._serialized_start=1177
-  _globals['_CLASSICPROTOCOL']._serialized_end=1226
-  _globals['_PARTITIONSET']._serialized_start=1228
-  _globals['_PARTITIONSET']._serialized_end=1320
-  _globals['_TARGETVALUE']._serialized_start=1322
-  _globals['_TARGETVALUE']._serialized_end=1393
-  _globals['_CURRENTVALUE']._serialized_start=1396
-  _globals['_CURRENTVALUE']._serialized_end=1624
-  _globals['_OFFSETVALUE']._serialized_start=1627
-  _globals['_OFFSETVALUE']._serialized_end=1757
-  _globals['_PENDINGOFFSETVALUE']._serialized_start=1760
-  _globals['_PENDINGOFFSETVALUE']._serialized_end=1899
-  _globals['_EVENTVALUE']._serialized_start=1902
-  _globals['_EVENTVALUE']._serialized_end=2197
-  _globals['_EVENTVALUE_PARTITIONCOUNTSENTRY']._serialized_start=2143
-  _globals['_EVENTVALUE_PARTITIONCOUNTSENTRY']._serialized_end=2197
+  _globals['_KNOWNTOPICS']._serialized_end=518
+  _globals['_KNOWNTOPIC']._serialized_start=520
+  _globals['_KNOWNTOPIC']._serialized_end=627
+  _globals['_CLASSICGENERATION']._serialized_start=629
+  _globals['_CLASSICGENERATION']._serialized_end=741
+  _globals['_TOPICSIZE']._serialized_start=743
+  _globals['_TOPICSIZE']._serialized_end=807
+  _globals['_MEMBERVALUE']._serialized_start=810
+  _globals['_MEMBERVALUE']._serialized_end=1067
+  _globals['_CLASSICMEMBERVALUE']._serialized_start=1070
+  _globals['_CLASSICMEMBERVALUE']._serialized_end=1327
+  _globals['_CLASSICPROTOCOL']._serialized_start=1329
+  _globals['_CLASSICPROTOCOL']._serialized_end=1378
+  _globals['_PARTITIONSET']._serialized_start=1380
+  _globals['_PARTITIONSET']._serialized_end=1472
+  _globals['_TARGETVALUE']._serialized_start=1474
+  _globals['_TARGETVALUE']._serialized_end=1545
+  _globals['_CURRENTVALUE']._serialized_start=1548
+  _globals['_CURRENTVALUE']._serialized_end=1776
+  _globals['_OFFSETVALUE']._serialized_start=1779
+  _globals['_OFFSETVALUE']._serialized_end=1909
+  _globals['_PENDINGOFFSETVALUE']._serialized_start=1912
+  _globals['_PENDINGOFFSETVALUE']._serialized_end=2051
+  _globals['_EVENTVALUE']._serialized_start=2054
+  _globals['_EVENTVALUE']._serialized_end=2349
+  _globals['_EVENTVALUE_PARTITIONCOUNTSENTRY']._serialized_start=2295
+  _globals['_EVENTVALUE_PARTITIONCOUNTSENTRY']._serialized_end=2349
 # @@protoc_insertion_point(module_scope)

@@ -85,22 +85,64 @@ class KnownTopics(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     TOPICS_FIELD_NUMBER: _builtins.int
+    REGEXES_FIELD_NUMBER: _builtins.int
+    FIRST_JOINED_MS_FIELD_NUMBER: _builtins.int
+    first_joined_ms: _builtins.int
+    """The Unix time at which the group got its first member, or 0."""
     @_builtins.property
-    def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicSize]:
-        """A topic that does not exist has no ID."""
+    def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___KnownTopic]: ...
+    @_builtins.property
+    def regexes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The expressions of its members, or of the last ones."""
 
     def __init__(
         self,
         *,
-        topics: _abc.Iterable[Global___TopicSize] | None = ...,
+        topics: _abc.Iterable[Global___KnownTopic] | None = ...,
+        regexes: _abc.Iterable[_builtins.str] | None = ...,
+        first_joined_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_joined_ms", b"first_joined_ms", "regexes", b"regexes", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___KnownTopics: _TypeAlias = KnownTopics  # noqa: Y015
+
+@_typing.final
+class KnownTopic(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    SUBSCRIBED_MS_FIELD_NUMBER: _builtins.int
+    UNSEEN_MS_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    topic_id: _builtins.bytes
+    """Empty if the topic does not exist."""
+    partitions: _builtins.int
+    subscribed_ms: _builtins.int
+    """The Unix time at which the group subscribed to it, or 0."""
+    unseen_ms: _builtins.int
+    """If it has no records from before this Unix time, a Kafka client may have awaited it by a pattern."""
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        topic_id: _builtins.bytes = ...,
+        partitions: _builtins.int = ...,
+        subscribed_ms: _builtins.int = ...,
+        unseen_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "subscribed_ms", b"subscribed_ms", "topic", b"topic", "topic_id", b"topic_id", "unseen_ms", b"unseen_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___KnownTopic: _TypeAlias = KnownTopic  # noqa: Y015
 
 @_typing.final
 class ClassicGeneration(_message.Message):
