@@ -147,7 +147,7 @@ async def verify(
     example="logcluster backup restore /backups/prod\n"
     "logcluster backup restore s3://backups/prod --topic orders --until 2026-11-22T08:00",
 )
-async def restore(
+async def restore(  # noqa: PLR0913
     settings: Settings,
     location: LocationArgument,
     backup: Annotated[
@@ -177,6 +177,9 @@ async def restore(
             help="With --until, move every group back to where it was in the newest backup before that time, or else "
             "to the start of the log.",
         ),
+    ] = False,
+    allow_loss: Annotated[
+        bool, typer.Option("--allow-loss", help="Restore even if records, dead letters or definitions are left out.")
     ] = False,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Check the cluster and the files, and show what --until would leave out.")
@@ -211,6 +214,7 @@ async def restore(
                 config=overrides,
                 rights_only=rights_only,
                 rewind=rewind,
+                allow_loss=allow_loss,
                 dry_run=dry_run,
                 endpoint=endpoint,
                 timeout_ms=stall_ms(settings),

@@ -189,7 +189,7 @@ def test_a_restored_schedule_continues_without_a_gap_or_a_duplicate(monkeypatch,
         assert written == list(range(first_ms, written[-1] + 1, 1_000)) and written[-1] > cut_ms
         assert schedule.fired_count == written.index(schedule.last_fired_ms) + 1
         copy = await restore_backup(client, store, topics={"t": "copy"})
-        assert any("'s' was not restored" in warning for warning in copy.warnings)
+        assert any("'s' is not restored" in warning for warning in copy.warnings)
         assert (await client.admin.schedules.describe_recurring("s")).topic == "t"
 
     play(restore, seed=2, settings=settings(2))

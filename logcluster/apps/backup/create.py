@@ -13,6 +13,7 @@ from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
 from logcluster.apps.backup.leases import holding_lease
 from logcluster.apps.backup.manifest import (
     DATA,
+    OF_A_STANDBY,
     BackupFacts,
     ChunkList,
     Manifest,
@@ -256,9 +257,10 @@ class _Backup:
     def _manifest(self, cut: Cut, topics: tuple[StoredTopic, ...]) -> Manifest:
         found = [f"topic {name!r} is not in the backup, because it is being restored" for name in cut.left_out]
         if any(topic.standby_source for topic in cut.topics):
-            found.append(
-                "the backup has topics of a standby, whose queue progress and schedules are not current until it is "
-                "promoted, and whose transactions may be incomplete; back up the primary cluster instead"
+            self._warnings.insert(  # first, because a restore depends on it
+                0,
+                f"{OF_A_STANDBY}, whose queue progress and schedules are not current until it is "
+                "promoted, and whose transactions may be incomplete; back up the primary cluster instead",
             )
         found = [*dict.fromkeys([*self._warnings, *found])]
         warnings = found[:WARNINGS_MAX]

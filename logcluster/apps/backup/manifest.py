@@ -33,6 +33,8 @@ _OLD_LOSS: Final = re.compile(
     r"\S+ starts at offset [0-9]+: earlier records were deleted during the backup"
     r"|the backup lacks the AMQP definitions that ACLs hide from its user"
 )
+OF_A_STANDBY: Final = "the backup has topics of a standby"
+"""The start of a warning that backups store."""
 _OLD_OMISSION: Final = re.compile(r"and ([0-9]+) more warnings")
 """These texts are part of the format of release 0.13.0, whose manifests record a loss in no other way."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

@@ -16,7 +16,8 @@ from logcluster.apps.backup.expiry import RestoredAges, listed
 from logcluster.apps.backup.late_records import LateRecords
 from logcluster.apps.backup.leaders import TIMEOUT_MS_DEFAULT
 from logcluster.apps.backup.letter_routes import check_letter_routes, check_owed_letters
-from logcluster.apps.backup.manifest import BackupFacts, FileReference, Manifest
+from logcluster.apps.backup.manifest import OF_A_STANDBY, BackupFacts, FileReference, Manifest
+from logcluster.apps.backup.omissions import Omission, omissions_in
 from logcluster.apps.backup.policy_checks import check_policies, recheck_policies
 from logcluster.apps.backup.progress import Meter, OnProgress
 from logcluster.apps.backup.rewinding import Rewind
@@ -82,6 +83,7 @@ async def restore_backup(  # noqa: PLR0913
     config: Mapping[str, object] | None = None,
     rights_only: bool = False,
     rewind: bool = False,
+    allow_loss: bool = False,
     dry_run: bool = False,
     endpoint: str | None = None,
     timeout_ms: int = TIMEOUT_MS_DEFAULT,
@@ -102,6 +104,8 @@ async def restore_backup(  # noqa: PLR0913
         rights_only: Restore only users, ACLs and quotas, which are the last step of a whole restore.
         rewind: With `until_ms`, move every group back to where it was in the newest backup before that time, or else
             to the start of the log.
+        allow_loss: Only warn if the backup is incomplete, or if dead letters, recurring schedules, AMQP or SQS
+            definitions, or records from before `until_ms` cannot be restored.
         dry_run: Check the cluster and the files, and write nothing. The result has no size and no counts, and lacks
             the warnings about expiry and conflicting definitions.
         endpoint: The URL of an S3 service other than Amazon's. Defaults to `AWS_ENDPOINT_URL`.
@@ -112,7 +116,7 @@ async def restore_backup(  # noqa: PLR0913
         NotFound: There is no such backup.
         BackupDamaged: A file is missing or damaged. All files are checked before anything is written.
         BackupRefused: The target is not empty, lacks the dead-letter route of a selected queue, or has AMQP policies
-            that could drop messages. No records were written.
+            that could drop messages; or something would be left out. No records were written.
         RequestTimedOut: A partition was unavailable.
     """
     selected = topic_names(topics)
@@ -127,7 +131,14 @@ async def restore_backup(  # noqa: PLR0913
         archive = Archive(store)
         manifest = await choose_backup(archive, backup_id=backup_id, topics=selected, until_ms=until_ms)
         restore = _Restore(
-            client, archive, manifest, until_ms=until_ms, rewind=rewind, dry_run=dry_run, on_progress=on_progress
+            client,
+            archive,
+            manifest,
+            until_ms=until_ms,
+            rewind=rewind,
+            allow_loss=allow_loss,
+            dry_run=dry_run,
+            on_progress=on_progress,
         )
         if rights_only:
             return await restore.run_rights()
@@ -152,6 +163,7 @@ class _Restore:
         *,
         until_ms: int | None,
         rewind: bool,
+        allow_loss: bool,
         dry_run: bool,
         on_progress: OnProgress | None,
     ) -> None:
@@ -161,6 +173,7 @@ class _Restore:
         self._read_section: sections.ReadSection = partial(archive.section, manifest)
         self._until_ms = until_ms
         self._rewinds_all = rewind
+        self._allows_loss = allow_loss
         self._is_dry_run = dry_run
         self._late: dict[tuple[str, int], LateRecords] = {}
         """Of the partitions that the time limit cuts."""
@@ -183,12 +196,15 @@ class _Restore:
         facts = self._manifest.facts
         if names is None and facts.left_out_topics:
             self._warnings.append(
-                f"the backup lacks the topics that were being restored when it was taken: "
-                f"{listed(facts.left_out_topics)}; restore them from another backup with `--topic NAME`"
+                Omission(
+                    f"the backup lacks the topics that were being restored when it was taken: "
+                    f"{listed(facts.left_out_topics)}; restore them from another backup with `--topic NAME`"
+                )
             )
         if names is None and facts.excluded_patterns:
             self._warnings.append(f"the backup excludes the topics that match {listed(facts.excluded_patterns)}")
-        self._warnings += [f"the backup is incomplete: {loss}" for loss in facts.losses]
+        self._warnings += [Omission(f"the backup is incomplete: {loss}") for loss in facts.losses]
+        self._warnings += [Omission(warning) for warning in facts.warnings if warning.startswith(OF_A_STANDBY)]
         if names is None and facts.selected_topics is not None:
             names = {name: name for name in facts.selected_topics}
             self._warnings.append("this is a backup of single topics, not of the whole cluster")
@@ -215,14 +231,24 @@ class _Restore:
             await self._verify(targets, state)
             if rewind is not None:
                 self._warnings += await rewind.plan(targets.topics, self._late, names)
+        if not targets.is_filled:
+            await state.check_schedules()
+            self._refuse_omissions([*self._warnings, *targets.warnings, *state.warnings], "nothing was restored")
         counts = {} if self._is_dry_run else await self._write(targets, state, definitions, cloud_queues, config)
         return RestoreResult(
             backup=facts,
             topics=tuple(sorted(target.name for target in targets.topics)),
             size_bytes=self._size_bytes,
             counts=counts,
-            warnings=(*self._warnings, *targets.warnings, *state.warnings),
+            warnings=tuple(dict.fromkeys(map(str, (*self._warnings, *targets.warnings, *state.warnings)))),
         )
+
+    def _refuse_omissions(self, warnings: Iterable[str], outcome: str) -> None:
+        if not self._allows_loss and (found := omissions_in(warnings)):
+            raise BackupRefused(
+                f"{outcome}, because the result would be incomplete: {'; '.join(found)}",
+                hint="remove the cause and run the restore again, or accept the loss with --allow-loss",
+            )
 
     async def _write(
         self,
@@ -244,6 +270,7 @@ class _Restore:
             self._warnings += failures
             adopting = [cloud_queues[target.name] for target in targets.topics if target.name in cloud_queues]
             counts |= await restore_cloud_queues(self._client._open(), adopting, self._warnings)
+            self._refuse_omissions(self._warnings, "the restore has stopped and its topics stay closed")
             ages = RestoredAges(self._client, config, self._warnings)
             await self._fill(targets, state, ages)
             if state.is_whole_cluster:
@@ -275,7 +302,9 @@ class _Restore:
     def _mqtt_sections(self, targets: Targets, *, is_whole_cluster: bool) -> list[str]:
         found = [name for name in mqtt.TOPICS if name in self._manifest.sections]
         if found and is_whole_cluster and not targets.topics:
-            self._warnings.append("the MQTT sessions and retained messages were not restored: the backup has no topic")
+            self._warnings.append(
+                Omission("the MQTT sessions and retained messages are not restored: the backup has no topic")
+            )
         return found if is_whole_cluster and targets.topics and not targets.is_filled else []
 
     def _id(self, names: Mapping[str, str] | None) -> str:
@@ -370,8 +399,10 @@ class _Restore:
         if shortened:
             names = listed([f"{name}-{index}" for name, index in sorted(shortened)])
             self._warnings.append(
-                f"records from before the time limit are missing from {names}: a partition ends before its first "
-                "batch that has a later record; to get them, restore up to a later time"
+                Omission(
+                    f"records from before the time limit are missing from {names}: a partition ends before its first "
+                    "batch that has a later record; to get them, restore up to a later time"
+                )
             )
         problems = await Verifier(self._archive, meter).problems_of(self._manifest._replace(topics=sources))
         if problems:

@@ -18,6 +18,7 @@ from logcluster.apps.backup.appending import Writer, restored_range
 from logcluster.apps.backup.dependents import RECORDS, find_dependents
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.apps.backup.manifest import StoredTopic
+from logcluster.apps.backup.omissions import Omission
 from logcluster.apps.backup.state.settings import read_topic_defaults
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
@@ -172,7 +173,9 @@ class Targets:
         await for_each(names, look, count_max=CALLS_MAX)
         for target in [target for target in self.topics if target.is_optional and target.name in used]:
             reason = used.pop(target.name)
-            self.warnings.append(f"dead letters were not restored, because topic {target.name!r} already has {reason}")
+            self.warnings.append(
+                Omission(f"dead letters are not restored, because topic {target.name!r} already has {reason}")
+            )
             self.topics.remove(target)
         if used:
             first, *others = sorted(used)

@@ -11,6 +11,7 @@ from logcluster.apps.backup.appending import Writer, restored_range
 from logcluster.apps.backup.cut import CutTopic, take_cut
 from logcluster.apps.backup.holding import RecordHold
 from logcluster.apps.backup.leaders import PartitionLeader
+from logcluster.apps.backup.omissions import Omission
 from logcluster.apps.backup.state.cloud_queues import save_cloud_queues
 from logcluster.apps.backup.state.definitions import DeadLetterExchanges, save_definitions
 from logcluster.apps.backup.state.sections import WriteSection
@@ -109,7 +110,9 @@ class ClusterSource:
             await context.metadata.refresh()
         if any(topic.standby_source and not topic.standby_source.endswith(STALE) for topic in cut.topics):
             warnings.append(f"topics of the source are read-only, because they have the setting {STANDBY_SOURCE_KEY}")
-        warnings += [f"the source's topic {name!r} is being restored, so it is not copied" for name in cut.left_out]
+        warnings += [
+            Omission(f"the source's topic {name!r} is being restored, so it is not copied") for name in cut.left_out
+        ]
         return SourceCut(cut.cluster_id, cut.started_ms, cut.topics, tuple(warnings))
 
     def _knows(self, topics: Sequence[CutTopic]) -> bool:

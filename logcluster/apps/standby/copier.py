@@ -108,7 +108,7 @@ class Copier:
         self._topics = TopicMirror(client, journal, recopy)
         self._metadata = MetadataMirror(client, journal)
         self._offsets: OffsetMirror | None = None
-        self._source_warnings: tuple[str, ...] = ()
+        self.source_warnings: tuple[str, ...] = ()
         self._has_missed_topics = False
 
     @property
@@ -169,7 +169,7 @@ class Copier:
                 return None
             topics = tuple(topic for topic in topics if topic.name not in gone)
             await self._topics.run(topics)
-            self._source_warnings += tuple(f"topic {name!r} was deleted before it was copied" for name in sorted(gone))
+            self.source_warnings += tuple(f"topic {name!r} was deleted before it was copied" for name in sorted(gone))
         await self._seal(topics, state, cut.time_ms)
         return topics
 
@@ -252,8 +252,8 @@ class Copier:
             raise StandbyRefused(f"the source has become cluster {cut.cluster_id}; it was cluster {head.source_id}")
         names = {topic.name for topic in cut.topics}
         unmatched = [one for one in head.options.topics if not any(matches(name, (one,)) for name in names)]
-        self._source_warnings = (*cut.warnings, *(f"no topic of the source matches {one!r}" for one in unmatched))
-        self._source_warnings += tuple(
+        self.source_warnings = (*cut.warnings, *(f"no topic of the source matches {one!r}" for one in unmatched))
+        self.source_warnings += tuple(
             f"the source's topic {topic.name!r} is a stale copy of this cluster's, so it is not followed"
             for topic in cut.topics
             if is_stale_copy(topic, self._client.cluster_id or "")
@@ -354,7 +354,7 @@ class Copier:
         seal = Seal(time_ms, marks, state.blobs, blob_of(stream.staged.offsets))
         partitions = sealed_partitions(journal.head, seal)
         offsets, lowered = await read_offsets(state.read, partitions)
-        warnings = (*self._metadata.warnings, *lowered, *self._source_warnings, *self._topics.warnings.values())
+        warnings = (*self._metadata.warnings, *lowered, *self.source_warnings, *self._topics.warnings.values())
         await journal.write(
             seal=seal,
             unsealed_ms=journal.head.left_out_of(seal),

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any, Final, TypeVar
 
 from logcluster.apps.backup.cut import CutTopic
+from logcluster.apps.backup.omissions import omissions_in
 from logcluster.apps.standby.copier import Copier, SourceFailed
 from logcluster.apps.standby.handover import note_following
 from logcluster.apps.standby.head import Head, check_may_follow, status_of
@@ -165,6 +166,8 @@ class Follower:
         self._copier: Copier | None = None
         self._has_copied = False
         self._problem: Problem | None = None
+        self.omissions: tuple[str, ...] = ()
+        """What the source has left out of the last copied cut."""
 
     async def attend(self, work: Coroutine[Any, Any, Result]) -> Result:
         """Do the work while reporting to the journal, and record its end there. A fence cancels it."""
@@ -206,6 +209,7 @@ class Follower:
                 await self.stop_copying()
             else:
                 self._has_copied, self._problem = True, None
+                self.omissions = omissions_in(self._copier.source_warnings)
                 self._announce()
                 return topics
             if isinstance(error, StandbyDiverged) and await self._will_recopy(error):

@@ -11,7 +11,7 @@ from logcluster.apps.backup.expiry import listed
 from logcluster.apps.backup.letter_routes import LetterRoutes, missing_targets
 from logcluster.apps.backup.policy_checks import find_unstorable
 from logcluster.apps.backup.state import mqtt, sections
-from logcluster.apps.backup.state.definitions import read_definitions
+from logcluster.apps.backup.state.definitions import differing_exchanges, read_definitions
 from logcluster.apps.backup.state.policies import plan_policies
 from logcluster.apps.backup.state.sections import ReadSection, WriteSection, read_pairs, read_records
 from logcluster.apps.routing.entries import key_of, upstream_of, with_topics
@@ -142,6 +142,11 @@ async def _route_losses(client: Client, read_section: ReadSection, head: Head, s
         "this cluster's AMQP policies cannot be replaced by the source's, and could drop messages",
         (f"{risk.key} of {key_of(risk.entry)}" for risk in plan.risks),
         "give this cluster the source's policies with `logcluster amqp policy set` and `delete`",
+    )
+    losses += _loss(
+        "AMQP exchanges route differently here, and are kept because they lead to this cluster's own queues",
+        (str(key_of(exchange)) for exchange in differing_exchanges(copied, kept)),
+        "declare them here as in the source",
     )
     if unstorable := await find_unstorable(client, plan, copied, present):
         losses.append(Loss(*unstorable))

@@ -27,7 +27,7 @@ from logcluster.apps.standby.handover import end_handover
 from logcluster.apps.standby.head import Head, Link, Seal
 from logcluster.apps.standby.journal import Journal, claim_journal, read_head
 from logcluster.apps.standby.logs import LogKey, StandbyLog, append_window, apply_seal
-from logcluster.apps.standby.losses import find_losses
+from logcluster.apps.standby.losses import Loss, find_losses
 from logcluster.apps.standby.plans import Existing, followed_topics
 from logcluster.apps.standby.selected_state import copy_queue_settings, mqtt_sections, without_other_prepared
 from logcluster.apps.standby.source import Source
@@ -51,6 +51,7 @@ ROUNDS_MAX: Final = 30
 FORCE_HINT: Final = (
     "if the source is lost, run `logcluster standby promote --force`, which gives up what has not been copied"
 )
+_OMISSION_HINT: Final = "in the source, let these groups or restores finish, and delete the groups"
 
 
 async def promote(
@@ -64,8 +65,8 @@ async def promote(
             promotion is forced: the cluster continues from the last complete cut. A demoted primary that has not
             followed yet continues from its own state.
         timeout_ms: How long a partition may be unavailable, or the source in use, in milliseconds.
-        allow_loss: Only warn, as a forced promotion does, if MQTT sessions, prepared transactions, recurring schedules
-            or dead-letter routes would be lost.
+        allow_loss: Only warn, as a forced promotion does, if MQTT sessions, prepared transactions, recurring schedules,
+            AMQP routes, the progress of a Kafka group or a topic that is being restored would be lost.
 
     Raises:
         StandbyRefused: The cluster is not a standby, the source cannot be reached, no copy is complete, or a planned
@@ -204,15 +205,16 @@ async def _find_used_topic(client: Client, head: Head, source: Source) -> str | 
     return None
 
 
-async def _check_losses(client: Client, journal: Journal, *, allow_loss: bool) -> list[str]:
+async def _check_losses(client: Client, journal: Journal, follower: Follower, *, allow_loss: bool) -> list[str]:
     """Refuse a planned promotion that would lose state, or return the warnings if that is allowed."""
     losses = await find_losses(client, journal)
+    losses += [Loss(text, _OMISSION_HINT) for text in follower.omissions]
     if not allow_loss:
         await _check_mqtt(client, journal)
         if losses:
             raise StandbyRefused(
                 "it would lose state: " + "; ".join(loss.message for loss in losses),
-                hint="; ".join([*(loss.hint for loss in losses), "or accept that with --allow-loss"]),
+                hint="; ".join([*dict.fromkeys(loss.hint for loss in losses), "or accept that with --allow-loss"]),
             )
     return [loss.message for loss in losses]
 
@@ -247,7 +249,7 @@ async def _copy_the_rest(
             topics = await follower.copy_cut(timeout_ms)
             if not round_number:
                 was_frozen = any(topic.standby_source for topic in topics)
-                await _check_losses(client, journal, allow_loss=allow_loss)
+                await _check_losses(client, journal, follower, allow_loss=allow_loss)
                 if isinstance(source, ClusterSource):
                     warnings = await source.hand_over(journal.head.options, own_id)
             shapes = {(topic.topic_id, len(topic.partitions)) for topic in topics}
@@ -256,8 +258,8 @@ async def _copy_the_rest(
                 new = [topic for topic in new if any(mark.end_offset for mark in topic.partitions)]
             if round_number and not new:
                 await follower.stop_copying()
-                warnings += await _check_losses(client, journal, allow_loss=allow_loss)
-                await journal.write(warnings=(*journal.head.warnings, *warnings))
+                warnings += await _check_losses(client, journal, follower, allow_loss=allow_loss)
+                await journal.write(warnings=tuple(dict.fromkeys([*journal.head.warnings, *warnings])))
                 return was_frozen
             frozen = shapes
             # ablation standby-source-frozen: skip

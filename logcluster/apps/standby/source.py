@@ -66,7 +66,8 @@ class Fetched(NamedTuple):
 class SourceCut(NamedTuple):
     """The user topics of the source, with the offsets up to which the state that was written with them is valid.
 
-    Each topic's `config` has only settings that a logcluster topic accepts. `warnings` are shown by `status`.
+    Each topic's `config` has only settings that a logcluster topic accepts. `warnings` are shown by `status`, and
+    an `Omission` among them stops a planned promotion.
     The cut has everything that was acknowledged before `time_ms`, by the follower's clock.
     Without `is_consistent`, the end offsets may divide a transaction, so markers do not wait for them.
     """

@@ -276,9 +276,9 @@ def test_an_interrupted_restore_is_repeated(backup, cluster, monkeypatch):
     check_jobs(cluster)
 
 
-def test_a_renamed_topic_is_no_queue_and_a_conflict_is_a_warning(backup, cluster):
+def test_a_renamed_topic_is_no_queue_and_a_conflict_can_be_allowed(backup, cluster):
     run("amqp exchange declare orders --type fanout")
-    warnings = facts("backup restore --topic amqp.jobs=copy --topic amqp.other", backup)["warnings"]
+    warnings = facts("backup restore --topic amqp.jobs=copy --topic amqp.other --allow-loss", backup)["warnings"]
     assert ["not an AMQP queue" in text for text in warnings] == [True, False, False]
     assert "has joined these queue groups" in warnings[2]
     assert "exchange 'orders' was not restored" in warnings[1]

@@ -348,7 +348,9 @@ def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot(tmp_p
             await restore_backup(client, folder(tmp_path))
 
     async def from_partial(world, client):
-        return (await restore_backup(client, folder(tmp_path / "other"))).warnings
+        with pytest.raises(errors.BackupRefused, match="being restored when it was taken"):
+            await restore_backup(client, folder(tmp_path / "other"))
+        return (await restore_backup(client, folder(tmp_path / "other"), allow_loss=True)).warnings
 
     play(target, seed=2)
     assert "being restored when it was taken: a, b" in play(from_partial, seed=3)[0]
@@ -518,7 +520,9 @@ def test_a_time_limit_names_the_partitions_that_lose_earlier_records(tmp_path):
                         *(producer.send("a", b"x", partition=partition, timestamp_ms=until_ms + ms) for ms in batch)
                     )
         await create_backup(client, folder(tmp_path))
-        result = await restore_backup(client, folder(tmp_path), topics={"a": "b"}, until_ms=until_ms)
+        with pytest.raises(errors.BackupRefused, match="missing from b-0, b-1:"):
+            await restore_backup(client, folder(tmp_path), topics={"a": "b"}, until_ms=until_ms)
+        result = await restore_backup(client, folder(tmp_path), topics={"a": "b"}, until_ms=until_ms, allow_loss=True)
         assert await client.admin.list_offsets("b", "latest") == [0, 0, 2, 1]
         return result.warnings
 

@@ -10,6 +10,7 @@ from support.sim.standby_pair import play
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.apps.standby.checking import check_standby
 from logcluster.apps.standby.values import Problem, Status
+from logcluster.model.errors import BackupRefused
 
 
 async def gauges(side):
@@ -48,7 +49,9 @@ def test_the_backup_of_a_standby_warns_and_restores_writable_topics():
         store = MemoryStore()
         (warning,) = (await create_backup(standby.client, store)).warnings
         assert "topics of a standby" in warning
-        await restore_backup(primary.client, store, topics={"t": "restored"})
+        with pytest.raises(BackupRefused, match="topics of a standby"):
+            await restore_backup(primary.client, store, topics={"t": "restored"})
+        await restore_backup(primary.client, store, topics={"t": "restored"}, allow_loss=True)
         await send(primary.client, "restored", [b"new"])
         assert await primary.committed("restored") == [b"copied", b"new"]
 

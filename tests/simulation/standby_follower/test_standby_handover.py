@@ -116,11 +116,15 @@ def test_a_selected_mqtt_topic_does_not_leave_its_sessions_unasked():
     MqttCluster(brokers=1).run(main)
 
 
-def test_a_promotion_names_a_topic_that_the_source_is_restoring():
+def test_a_promotion_does_not_leave_out_a_topic_that_the_source_is_restoring():
     async def script(east, west):
         await create(east, "a")
         await create(east, "b", config={"restore.id": "1"})
-        assert "'b' is being restored" in str((await switch(east, west)).warnings)
+        with pytest.raises(StandbyRefused, match="'b' is being restored"):
+            await switch(east, west)
+        await send(east.client, "a", [b"still writable"])
+        promotion = await west.promote(east, allow_loss=True)
+        assert sum("'b' is being restored" in warning for warning in promotion.warnings) == 1
 
     play(script)
 
@@ -165,6 +169,18 @@ def test_a_queue_is_not_promoted_without_a_receiver_of_its_dead_letters():
         with pytest.raises(StandbyRefused, match=r"amqp\.retry to amqp\.dead"):
             await switch(east, west, exclude=("amqp.dead",))
         assert (await switch(east, west)).warnings == ()
+
+    play(script)
+
+
+def test_a_queue_is_not_promoted_behind_an_exchange_that_routes_differently():
+    async def script(east, west):
+        for side, kind, queue in ((east, "fanout", "q"), (west, "direct", "own")):
+            await side.admin.routing.declare_exchange(Exchange(name="orders", type=kind))
+            await side.admin.routing.declare_queue(NamedQueue(name=queue))
+            await side.admin.routing.bind(Binding(source="orders", destination=queue))
+        with pytest.raises(StandbyRefused, match="exchange 'orders'"):
+            await switch(east, west, topics=("amqp.q",))
 
     play(script)
 

@@ -8,6 +8,7 @@ from uuid import UUID
 import pytest
 from kafka_batches import ORDERS, data
 
+from logcluster.apps.backup.omissions import omissions_in
 from logcluster.apps.standby.kafka import source as source_module
 from logcluster.apps.standby.kafka.cluster import EARLIEST, KafkaCluster
 from logcluster.apps.standby.kafka.connection import Connections
@@ -194,6 +195,7 @@ async def test_kafka_groups_that_cannot_be_copied_are_reported(kafka, source):
     found, offsets = await cut(source)
     assert offsets == b""
     assert ["unprintable" in found.warnings[0], "share group 'jobs'" in found.warnings[1]] == [True, True]
+    assert omissions_in(found.warnings) == found.warnings[:2], "a planned promotion is refused"
 
 
 async def test_another_kafka_cluster_at_the_same_address_is_refused(kafka, source):

@@ -10,6 +10,7 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from logcluster.apps.backup.omissions import Omission
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.sections import ReadSection, WriteSection, encode_pairs, read_pairs
 from logcluster.client.admin.calls import AdminCalls
@@ -75,5 +76,5 @@ async def restore_cloud_queues(
     if problems:
         name, others = min(problems), len(problems) - 1
         subject = f"SQS queue {name!r} and {others} more were" if others else f"SQS queue {name!r} was"
-        warnings.append(f"{subject} restored only as a topic: {problems[name]}")
+        warnings.append(Omission(f"{subject} restored only as a topic: {problems[name]}"))
     return {_COUNT_NAME: len(queues) - len(problems)} if queues else {}

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 
 from logcluster.apps.backup.expiry import listed
 from logcluster.apps.backup.manifest import StoredTopic
+from logcluster.apps.backup.omissions import Omission
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.policies import PolicyPlan, former_policy, plan_policies
 from logcluster.apps.backup.state.sections import ReadSection, WriteSection, encode_pairs, read_pairs
@@ -42,6 +43,7 @@ from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
     RESOURCE_PREFIXES,
     Definitions,
+    Exchange,
     NamedQueue,
     Policy,
     QueueOptions,
@@ -161,7 +163,7 @@ async def restore_definitions(
         try:
             await declare(routing, entry)
         except (PreconditionFailed, QueueLocked, ExchangeNotFound, QueueNotFound) as error:
-            conflicts.append(f"AMQP {key_of(entry)} was not restored: {error.message}")
+            conflicts.append(Omission(f"AMQP {key_of(entry)} was not restored: {error.message}"))
         else:
             restored.append(entry)
 
@@ -219,22 +221,28 @@ def _promotion_warnings(plan: PolicyPlan) -> Iterator[str]:
 
 
 def _shortened(conflicts: list[str]) -> Iterator[str]:
-    yield from conflicts[:_WARNINGS_MAX]
+    yield from sorted(conflicts, key=lambda conflict: not isinstance(conflict, Omission))[:_WARNINGS_MAX]
     if len(conflicts) > _WARNINGS_MAX:
         yield f"{len(conflicts) - _WARNINGS_MAX} more AMQP definitions were not restored"
+
+
+def differing_exchanges(definitions: Definitions, present: Definitions) -> Iterator[Exchange]:
+    """Yield the present exchanges that these definitions declare differently."""
+    wanted = {key_of(exchange): exchange for exchange in definitions.exchanges}
+    for exchange in present.exchanges:
+        try:
+            check_same_routing(wanted.get(key_of(exchange), exchange), exchange)
+        except PreconditionFailed:
+            yield exchange
 
 
 async def delete_outdated_exchanges(routing: RoutingAdmin, definitions: Definitions) -> None:
     """Delete the exchanges that these definitions declare differently, unless they lead to other queues."""
     present = await routing.definitions()
-    wanted = {key_of(exchange): exchange for exchange in definitions.exchanges}
     shared = upstream_of(present, set(map(key_of, present.queues)) - set(map(key_of, definitions.queues)))
-    for exchange in present.exchanges:
-        try:
-            check_same_routing(wanted.get(key_of(exchange), exchange), exchange)
-        except PreconditionFailed:
-            if key_of(exchange) not in shared and not present.is_partial:
-                await routing.delete_exchange(exchange.name, virtual_host=exchange.virtual_host)
+    for exchange in differing_exchanges(definitions, present):
+        if key_of(exchange) not in shared and not present.is_partial:
+            await routing.delete_exchange(exchange.name, virtual_host=exchange.virtual_host)
 
 
 async def delete_outdated_bindings(routing: RoutingAdmin, definitions: Definitions) -> None:

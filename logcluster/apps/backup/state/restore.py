@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from logcluster.apps.backup.omissions import Omission
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.importer import TIMEOUT_MS, Importer
 from logcluster.apps.backup.state.mqtt import MqttRestore
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from logcluster.client.client import Client
 
 _GROUPS_SHOWN_MAX: Final = 10
+_NAME_IN_USE: Final = "recurring schedule {!r} is not restored, because its name is in use"
 _OFFSETS_JOINED: Final = (
     "the new topic {topic!r} has the committed offsets of these consumer groups, and counts in their lag: {groups}; "
     "`admin.groups.delete_offsets` removes them, and so does deleting the topic"
@@ -163,6 +165,19 @@ class StateRestore:
     async def check_mqtt(self) -> None:
         """Raise `BackupRefused` if the cluster cannot take the MQTT sessions or retained messages."""
         self.warnings += await self._mqtt.check()
+
+    async def check_schedules(self) -> None:
+        """Warn of the recurring schedules whose names other topics have taken."""
+        sources = {topic_id: name for name, topic_id in self._topic_ids.items() if name in (self._topics or (name,))}
+        wanted = {
+            schedule_name(record.timeline): sources[record.definition.topic_id]
+            async for record in read_records(self._read_section, sections.SCHEDULES, ScheduleRecordCodec())
+            if isinstance(record, DefinitionRecord) and record.definition and record.definition.topic_id in sources
+        }
+        for one in await RecurringCalls(self._context).list(None) if wanted else ():
+            # A schedule that stays with the original of a renamed topic is not lost.
+            if (source := wanted.get(one.name)) and one.topic not in (source, (self._topics or {}).get(source)):
+                self.warnings.append(Omission(_NAME_IN_USE.format(one.name)))
 
     async def require_no_mqtt_state(self) -> None:
         """Raise `BackupRefused` if `import_mqtt` would replace sessions or retained messages."""
@@ -318,7 +333,7 @@ class StateRestore:
                     existing = {one.name: one.topic for one in await RecurringCalls(self._context).list(None)}
                 timeline, name = record.timeline, schedule_name(record.timeline)
                 if name in existing and existing[name] != new_names[definition.topic_id]:
-                    self.warnings.append(f"recurring schedule {name!r} was not restored, because its name is in use")
+                    self.warnings.append(_NAME_IN_USE.format(name))
                     continue
                 count += 1
                 records = DefinitionRecord(timeline, restored[0]), ProgressRecord(timeline, restored[1])

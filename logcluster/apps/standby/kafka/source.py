@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
 from logcluster.apps.backup.cut import CutPartition, CutTopic
+from logcluster.apps.backup.omissions import Omission
 from logcluster.apps.backup.state.sections import WriteSection
 from logcluster.apps.standby.head import Link
 from logcluster.apps.standby.kafka.cluster import EARLIEST, LATEST, GroupOffset, KafkaCluster, KafkaTopic
@@ -152,12 +153,12 @@ class KafkaSource:
         warnings = []
         for group, (coordinator, protocol_type) in sorted((await self._cluster.groups()).items()):
             if protocol_type == "share":
-                warnings.append(f"the progress of share group {group!r} is not copied")
+                warnings.append(Omission(f"the progress of share group {group!r} is not copied"))
                 continue
             try:
                 check_group_id(group)
             except InvalidGroupId as error:
-                warnings.append(f"the offsets of group {group!r} are not copied: {error.message}")
+                warnings.append(Omission(f"the offsets of group {group!r} are not copied: {error.message}"))
             else:
                 coordinators[group] = coordinator
         counts = {topic.name: len(topic.leaders) for topic in topics}
