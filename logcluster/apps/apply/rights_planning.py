@@ -42,7 +42,7 @@ def plan_rights(plan: Plan, spec: Spec, state: State, *, prune: bool) -> None:
     if Kind.USERS in kinds:
         users = _UserPlanner(plan, spec, state, users, prune=prune).run()
     _warn_of_misspelled_users(plan, spec, users)
-    _warn_of_temporary_denials(plan, before.users, users)
+    _refuse_temporary_denials(plan, before.users, users)
     _check_caller(plan, spec, state, RightsImage(users=users, acls=dict.fromkeys(acls)))
 
 
@@ -56,7 +56,7 @@ def _warn_of_misspelled_users(plan: Plan, spec: Spec, users: Mapping[str, User])
             plan.warnings.append(f"the ACL on line {line} names the unknown user {name!r}; did you mean {close[0]!r}?")
 
 
-def _warn_of_temporary_denials(plan: Plan, before: Mapping[str, User], after: Mapping[str, User]) -> None:
+def _refuse_temporary_denials(plan: Plan, before: Mapping[str, User], after: Mapping[str, User]) -> None:
     """Deny ACLs come first, so that no step grants too much. Only MQTT discards what a user may not read meanwhile."""
     left = {
         ROLE + role
@@ -69,10 +69,10 @@ def _warn_of_temporary_denials(plan: Plan, before: Mapping[str, User], after: Ma
         if change.step is not Step.CREATE_DENY_ACL or not isinstance(acl, Acl) or acl.principal not in left:
             continue
         if acl.resource_type is ResourceType.MQTT_TOPIC and acl.operation is not AclOperation.WRITE:
-            plan.warnings.append(
-                f"the ACL on line {change.line} takes effect before users leave {acl.principal}, so their MQTT "
-                "subscribers miss messages in between; change the roles in an earlier run"
+            message = (
+                f"the ACL takes effect before users leave {acl.principal}, so their MQTT subscribers miss messages"
             )
+            plan.problems.append(Problem(change.line, message, "change the roles in an earlier run"))
 
 
 def _plan_quotas(plan: Plan, spec: Spec, state: State, rights: RightsImage, *, prune: bool) -> None:

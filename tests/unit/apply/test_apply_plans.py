@@ -297,11 +297,11 @@ def test_a_declaration_without_the_intended_effect_gets_a_warning(text: str, war
 
 
 @pytest.mark.parametrize(("role", "operation", "count"), [("new", "read", 1), ("old", "read", 0), ("new", "write", 0)])
-def test_a_plan_warns_if_a_denial_reaches_mqtt_users_who_are_leaving_the_role(role, operation, count):
+def test_a_plan_is_refused_if_a_denial_reaches_mqtt_users_who_are_leaving_the_role(role, operation, count):
     acl = {"principal": "Role:old", "operation": operation, "mqtt_topic": "d/#", "deny": True}
     text = json.dumps({"users": {"device": {"roles": [role]}}, "acls": [acl]})
     found = plan(text, State(NODE, users=users("device", roles=("old",))))
-    assert str(found.warnings).count("miss messages") == count
+    assert str(found.problems).count("miss messages") == count
 
 
 def test_a_declared_value_is_set_if_a_cluster_default_could_replace_it() -> None:
