@@ -51,7 +51,7 @@ ROUNDS_MAX: Final = 30
 FORCE_HINT: Final = (
     "if the source is lost, run `logcluster standby promote --force`, which gives up what has not been copied"
 )
-_OMISSION_HINT: Final = "in the source, let these groups or restores finish, and delete the groups"
+_OMISSION_HINT: Final = "remove the cause in the source"
 
 
 async def promote(

@@ -25,7 +25,7 @@ def test_a_promotion_replaces_an_outdated_exchange_that_no_other_queue_uses(own_
         await declare(standby, "direct", own_queue)
         await standby.admin.routing.bind(Binding(source="dlx", destination="amq.fanout", destination_type="exchange"))
         await standby.follow_once(primary)
-        promotion = await standby.promote(primary)
+        promotion = await standby.promote(primary, allow_loss=own_queue is not None)
         definitions = await standby.admin.routing.definitions()
         assert [exchange.type for exchange in definitions.exchanges] == [expected]
         assert {binding.destination for binding in definitions.bindings} - {"amq.fanout"} == {"dead", own_queue} - {

@@ -49,6 +49,7 @@ class ScriptedKafka:
         self.cluster_id = "one"
         self.topics, self.named_topics = [topic()], []
         self.policy = "delete"
+        self.cluster_operations = {8}
         self.start_offset, self.end_offset = 0, 10
         self.listed_groups, self.committed = {}, {}
         self.fetches, self.fetch_orders = [], []
@@ -58,7 +59,12 @@ class ScriptedKafka:
 
     def MetadataRequest(self, request):
         topics = self.topics if request.topics is None else self.named_topics
-        return Message(cluster_id=self.cluster_id, brokers=[Message(node_id=0, host="kafka", port=1)], topics=topics)
+        return Message(
+            cluster_id=self.cluster_id,
+            brokers=[Message(node_id=0, host="kafka", port=1)],
+            topics=topics,
+            authorized_operations=self.cluster_operations,
+        )
 
     def DescribeConfigsRequest(self, request):
         configs = [Message(name="cleanup.policy", value=self.policy, config_source=1)]
@@ -196,6 +202,13 @@ async def test_kafka_groups_that_cannot_be_copied_are_reported(kafka, source):
     assert offsets == b""
     assert ["unprintable" in found.warnings[0], "share group 'jobs'" in found.warnings[1]] == [True, True]
     assert omissions_in(found.warnings) == found.warnings[:2], "a planned promotion is refused"
+
+
+@pytest.mark.parametrize(("operations", "count"), [(set(), 1), ({8, 10}, 0), (None, 0)])
+async def test_kafka_groups_that_may_be_hidden_stop_a_planned_promotion(kafka, source, operations, count):
+    kafka.cluster_operations = operations
+    found, _ = await cut(source)
+    assert ["Describe" in text for text in omissions_in(found.warnings)] == [True] * count
 
 
 async def test_another_kafka_cluster_at_the_same_address_is_refused(kafka, source):

@@ -34,8 +34,10 @@ _FETCH_SIZE_BYTES: Final = 4 * MIB
 _PARTITION_FETCH_SIZE_BYTES: Final = 2 * MIB
 _TOPIC_RESOURCE: Final = 2
 _SET_ON_TOPIC: Final = 1
+_DESCRIBE: Final = 8
 
 _METADATA: Final = Api(metadata.MetadataResponse, 7, 12)
+_METADATA_WITH_RIGHTS: Final = Api(metadata.MetadataResponse, 7, 10)
 _FIND_COORDINATOR: Final = Api(metadata.FindCoordinatorResponse, 0, 3)
 _FETCH: Final = Api(consumer.FetchResponse, 10, 13)
 _LIST_OFFSETS: Final = Api(consumer.ListOffsetsResponse, 4, 7)
@@ -269,6 +271,12 @@ class KafkaCluster:
                 {entry.name for entry in result.configs if entry.config_source == _SET_ON_TOPIC},
             )
         return found
+
+    async def may_hide_groups(self) -> bool:
+        """Whether the user may not describe the cluster. Kafka before 2.3 does not say."""
+        request = metadata.MetadataRequest(topics=[], include_cluster_authorized_operations=True)
+        response = await self._control.call(self._metadata_address, request, _METADATA_WITH_RIGHTS)
+        return response.authorized_operations is not None and _DESCRIBE not in response.authorized_operations
 
     async def groups(self) -> dict[str, tuple[Endpoint, str]]:
         """Return the coordinator and the protocol type of every group that the user may describe."""

@@ -109,6 +109,10 @@ class KafkaSource:
         partitions = [partition for topic in topics for partition in topic.partitions]
         starts = await cluster.list_offsets(partitions, EARLIEST)
         ends = await cluster.list_offsets(partitions, LATEST)
+        if await cluster.may_hide_groups():
+            warnings.append(
+                Omission("hidden groups are not copied, because the Kafka user may not Describe the cluster")
+            )
         if not topics:
             warnings.append("Kafka lists no topic to follow; it lists only those that its user may describe")
         described = []
