@@ -154,7 +154,7 @@ class KafkaSource:
         """Return the committed offsets in these topics, and a warning for each group that is left out."""
         # A group that moves to another coordinator can be missing from every list.
         coordinators: dict[str, Endpoint | None] = {offset.group: None for offset in self._commit_times_ms}
-        warnings = []
+        warnings: list[str] = []
         for group, (coordinator, protocol_type) in sorted((await self._cluster.groups()).items()):
             if protocol_type == "share":
                 warnings.append(Omission(f"the progress of share group {group!r} is not copied"))
