@@ -204,13 +204,14 @@ def test_a_topic_does_not_move_while_earlier_messages_wait(change, error, obstac
 
 
 @pytest.mark.parametrize("change", [change for change, _ in CHANGES])
-def test_publishing_pauses_after_a_move_until_the_last_earlier_messages_are_read(monkeypatch, change):
+@pytest.mark.parametrize("stall_ms", [2_000, 25_000])
+def test_publishing_pauses_after_a_move_until_the_last_earlier_messages_are_read(monkeypatch, change, stall_ms):
     async def script(cluster):
         with monkeypatch.context() as patch:
             await leave_waiting(cluster, patch)
             device = await cluster.connect("device", 1)
             await change(cluster)
-            await cluster.world.sleep_ms(2_000)
+            await cluster.world.sleep_ms(stall_ms)
             assert device.call(device.session.publish_delay_ms)
         for broker_id in cluster.nodes:
             cluster.call(broker_id, cluster.component(broker_id).host.access.feed._plan)

@@ -24,10 +24,12 @@ from logcluster.wire.gen.logcluster.internal.v1 import mqtt_pb2 as pb
 log = get_logger("mqtt")
 
 CHECK_TIMEOUT_MS: Final = 5_000
-PAUSE_TIMEOUT_MS: Final = 10_000
+REPORT_INTERVAL_MS: Final = 10_000
 SPREAD_MS: Final = 200
 """The time that the other brokers get to learn of a change, and to append what they had routed before."""
 POLL_MS: Final = 50
+_NO_RESPONSE: Final = "a shard of MQTT sessions or retained messages, or a partition that it reads, does not respond"
+_UNREAD: Final = "earlier MQTT messages have not reached their sessions yet, for example because a transaction is open"
 
 
 class Handover:
@@ -52,7 +54,7 @@ class Handover:
         """
         if not self._topics.is_in_use:
             return None
-        obstacle = "a shard of MQTT sessions or retained messages, or a partition that it reads, does not respond"
+        obstacle = _NO_RESPONSE
         with suppress(TimeoutError, LogClusterError):
             async with asyncio.timeout(CHECK_TIMEOUT_MS / 1000):
                 ends = await self._reads.ends(topics, includes_open=True)
@@ -76,9 +78,7 @@ class Handover:
             for backlog in answer.backlogs:
                 if any(key[0] == backlog.topic_id for key in ends):
                     return f"MQTT session {backlog.name!r} is full, and has yet to read earlier messages from the topic"
-        if all(_has_reached(answer, ends) for answer in answers):
-            return None
-        return "earlier MQTT messages have not reached their sessions yet, for example because a transaction is open"
+        return None if all(_has_reached(answer, ends) for answer in answers) else _UNREAD
 
     def _layout(self) -> tuple[object, dict[bytes, int]]:
         return self._topics.map[:2], {one.topic_id: one.partition_count for one in self._topics.topics}
@@ -94,16 +94,25 @@ class Handover:
             self._pause = self._scope.spawn(self._end_pause(), name="handover")
 
     async def _end_pause(self) -> None:
+        """Wait without a limit, because a timeout would let new messages overtake the unread ones."""
         clock = self._environment.clock
-        try:
-            async with asyncio.timeout(PAUSE_TIMEOUT_MS / 1000):
-                await self._flush()
-                await clock.sleep_ms(SPREAD_MS)
-                ends = await self._reads.ends(self._topics.topics, includes_open=True)
-                while not all(_has_reached(answer, ends) for answer in await ask_shards(self._environment)):
-                    await clock.sleep_ms(POLL_MS)
-        except (TimeoutError, LogClusterError):
-            log.warning("mqtt_handover_incomplete")
+        await self._flush()
+        await clock.sleep_ms(SPREAD_MS)
+        ends: Mapping[PartitionKey, int] | None = None
+        reported_ms = clock.monotonic_ms()
+        while True:
+            obstacle = _NO_RESPONSE
+            with suppress(TimeoutError, LogClusterError):
+                async with asyncio.timeout(REPORT_INTERVAL_MS / 1000):
+                    if ends is None:
+                        ends = await self._reads.ends(self._topics.topics, includes_open=True)
+                    if all(_has_reached(answer, ends) for answer in await ask_shards(self._environment)):
+                        break
+                    obstacle = _UNREAD
+            if clock.monotonic_ms() >= reported_ms + REPORT_INTERVAL_MS:
+                reported_ms = clock.monotonic_ms()
+                log.warning("mqtt_publishing_paused", reason=obstacle)
+            await clock.sleep_ms(POLL_MS)
         self._topics.is_moving = False
 
 
