@@ -214,6 +214,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "ListPartitionQueues": Operation.ACT_AS_NODE,
         "PeekQueueProgress": Operation.ACT_AS_NODE,
     },
+    "logcluster.internal.v1.QueueBoundaryService": {"CheckBoundary": Operation.ACT_AS_NODE},
     "logcluster.internal.v1.TransactionParticipantService": {
         "WriteMarkers": Operation.ACT_AS_NODE,
         "EndOffsets": Operation.ACT_AS_NODE,

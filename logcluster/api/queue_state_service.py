@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Protocol
 
 from logcluster.api.deadlines import remaining_ms
@@ -110,6 +110,21 @@ class QueueStateServicer(queues_pb2_grpc.QueueStateServiceServicer):
         """Return a queue's progress without taking the queue over. Cancellation: atomic."""
         progress = await self._host.progress_of(_queue(request.queue), timeout_ms=_time_ms(context))
         return pb.PeekQueueProgressResponse(progress=None if progress is None else progress_to_message(progress))
+
+
+class QueueBoundaryServicer(queues_pb2_grpc.QueueBoundaryServiceServicer):
+    """Serves `QueueBoundaryService` to other brokers; see `Boundaries.count_finished`."""
+
+    def __init__(self, count_finished: Callable[[str, TopicId, int, Sequence[int]], Awaitable[int]]) -> None:
+        self._count_finished = count_finished
+
+    async def CheckBoundary(  # noqa: N802
+        self, request: pb.CheckBoundaryRequest, context: Context
+    ) -> pb.CheckBoundaryResponse:
+        """Count the partitions that have reached a boundary. Cancellation: atomic."""
+        topic_id = _topic_id(request.topic_id)
+        count = await self._count_finished(request.group, topic_id, request.growth, request.partitions)
+        return pb.CheckBoundaryResponse(finished_count=count)
 
 
 def _time_ms(context: Context) -> int:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from logcluster.broker.forwarding import find_leader
 from logcluster.broker.requests.typed_records import RECORD_COST
 from logcluster.client.sending import produce_requests
+from logcluster.client.sending.accumulator import is_misrouted
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.replication.producer_state import advance_sequence
 from logcluster.messaging.backend import Backend
@@ -41,6 +42,8 @@ class Writer(NamedTuple):
     producer_id: int
     producer_epoch: int
     transactional_id: str = ""
+    partition_count: int = 0
+    """By which the keys were mapped. If it is not 0, a batch fails once partitions have been added."""
 
 
 class Appender:
@@ -100,7 +103,9 @@ class Appender:
         (endpoint, batches), topic, writer = request, self._topic, self._writer
         epochs, parts = self._leader_epochs(image, batches), []
         for batch, epoch in zip(batches, epochs, strict=True):
-            place = produce_requests.encode_place(topic.name, batch.partition, epoch, topic.topic_id)
+            place = produce_requests.encode_place(
+                topic.name, batch.partition, epoch, topic.topic_id, writer.partition_count
+            )
             batch.encoded = batch.encoded or await self._encode(batch)
             parts += produce_requests.encode_partition(place, batch.encoded)
         timeout_ms = max(1, self._remaining_ms())
@@ -150,7 +155,7 @@ class Appender:
     def _failed(self, batch: Batch, error: LogClusterError) -> None:
         batch.error = error.with_traceback(None)
         batch.is_in_doubt |= not error.definite
-        if not error.retriable:
+        if not error.retriable or is_misrouted(error):
             self._give_up(batch.partition, error)
 
     def _give_up(self, partition: int, error: LogClusterError) -> None:

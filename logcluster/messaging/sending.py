@@ -15,6 +15,7 @@ from logcluster.broker.requests.access import Operation
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.schedules import ScheduleHost
 from logcluster.broker.requests.typed_records import RECORD_COST
+from logcluster.client.sending.accumulator import is_misrouted
 from logcluster.core.messaging.producer_tokens import (
     CALL_SIZE_BYTES_MAX,
     EPOCH_MAX,
@@ -24,6 +25,8 @@ from logcluster.core.messaging.producer_tokens import (
     decode_token,
     layout_of,
 )
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.growths import count_after
 from logcluster.core.metadata.image import TopicImage
 from logcluster.messaging.appending import Appender, Writer
 from logcluster.messaging.backend import Backend
@@ -63,7 +66,7 @@ class Sending:
             token = await self._in_next_epoch(decode_token(request.abandoned_token))
         else:
             nonce = backend.entropy.random_id()[:8]
-            token = ProducerToken(nonce, 0, 0, await self._ids.take(), 0, layout_of(topic, rotation=0), {})
+            token = await self._with_new_ids(ProducerToken(nonce, 0, 0, 0, 0, layout_of(topic, rotation=0), {}))
         return pb.OpenProducerResponse(token=(await self._for_next_call(caller, topic, token)).encode())
 
     async def send(self, caller: Caller, request: pb.SendRequest, *, timeout_ms: int) -> pb.SendResponse:
@@ -91,6 +94,8 @@ class Sending:
         packing = await run_in_turns(steps, backend.turns)
         # ablation messaging-producer-in-token: Writer(caller, await self._ids.take(), token.producer_epoch)
         writer = Writer(caller, token.producer_id, token.producer_epoch)
+        if token.spare_id >= 0:
+            writer = writer._replace(partition_count=token.layout.partition_count)
         appender = Appender(backend, topic, writer, token.sequences, deadline_ms=deadline_ms)
         if packing.delayed:
             schedule = partial(self._schedule, caller, request, token, deadline_ms)
@@ -99,17 +104,67 @@ class Sending:
         else:
             await appender.append(packing.batches)
 
+        has_moved = await self._move(caller, request, token, packing, now_ms=now_ms, deadline_ms=deadline_ms)
         errors = [batch.error for batch in _batches_of(packing) if batch.error is not None]
-        cause = next((error for error in errors if error.retriable), None)
+        cause = next((error for error in errors if error.retriable and not is_misrouted(error)), None)
         if cause is not None and not is_last_attempt and topic.topic_id in backend.image().topics:
             raise self._unfinished(cause)
         token = token._replace(sequences=appender.sequences)
         # ablation epoch-after-failure: len(token.sequences) > SEQUENCES_MAX
-        if errors or len(token.sequences) > SEQUENCES_MAX:
+        if errors or has_moved or len(token.sequences) > SEQUENCES_MAX:
             token = await self._in_next_epoch(token)
         response = _response(await self._for_next_call(caller, topic, token), appender.throttle_ms)
         _add_results(response, packing, is_retry=request.is_retry)
         return response
+
+    async def _move(
+        self,
+        caller: Caller,
+        request: pb.SendRequest,
+        token: ProducerToken,
+        packing: Packing,
+        *,
+        now_ms: int,
+        deadline_ms: int,
+    ) -> bool:
+        """Map again the records that were refused because partitions were added, and return whether there are any.
+
+        Every attempt finds the same ones, so it forms the same batches. They use the spare ID, because the first
+        batches must remain recognizable for a retry.
+        """
+        refused = [batch for batches in packing.batches.values() for batch in batches if not batch.is_stored]
+        if not refused or not all(is_misrouted(batch.error) for batch in refused):
+            return False
+        backend, topic_id, former_count = self._backend, TopicId(token.layout.topic_id), token.layout.partition_count
+        await backend.loader.wait_until(
+            lambda image: topic_id not in image.topics or len(image.topics[topic_id].partitions) > former_count,
+            timeout_ms=max(1, deadline_ms - backend.clock.monotonic_ms()),
+        )
+        topic = backend.image().topics.get(topic_id)
+        if topic is not None and len(topic.partitions) <= former_count:
+            raise self._unfinished(BrokerNotAvailable("the broker has not learned of the added partitions"))
+        if topic is None or (count := count_after(topic.growths, former_count, len(topic.partitions))) is None:
+            return False
+        indexes = sorted(index for batch in refused for index in batch.indexes)
+        layout = token.layout._replace(partition_count=count)
+        records = [request.records[index] for index in indexes]
+        steps = pack(records, layout, now_ms=now_ms, batches_max=PRODUCER_BATCHES_REMEMBERED)
+        moved = await run_in_turns(steps, backend.turns)
+        if moved.count < len(indexes) or moved.invalid:
+            return False
+        writer = Writer(caller, token.spare_id, token.producer_epoch, partition_count=count)
+        await Appender(backend, topic, writer, {}, deadline_ms=deadline_ms).append(moved.batches)
+        for batches in packing.batches.values():
+            batches[:] = [batch for batch in batches if batch.is_stored]
+        for batch in _batches_of(moved):
+            batch.indexes = [indexes[position] for position in batch.indexes]
+            packing.batches.setdefault(batch.partition, []).append(batch)
+        return True
+
+    async def _with_new_ids(self, token: ProducerToken) -> ProducerToken:
+        producer_id, may_have_spare = await self._ids.take(), self._backend.image().feature_level >= FEATURE_LEVEL_MAX
+        spare_id = await self._ids.take() if may_have_spare else -1
+        return token._replace(producer_id=producer_id, spare_id=spare_id, producer_epoch=0, sequences={})
 
     def _layout(self, caller: Caller, topic: TopicImage, token: ProducerToken) -> Layout:
         call_bytes_max = int(min(CALL_SIZE_BYTES_MAX, QUOTA_SECONDS_PER_CALL * self._quotas.producer_rate(caller)))
@@ -118,7 +173,7 @@ class Sending:
     async def _for_next_call(self, caller: Caller, topic: TopicImage, token: ProducerToken) -> ProducerToken:
         if token.layout.topic_id != topic.topic_id:
             # The token may be from another cluster, whose producer IDs this one gives to other clients.
-            token = token._replace(producer_id=await self._ids.take(), producer_epoch=0, sequences={})
+            token = await self._with_new_ids(token)
         token = token._replace(call_number=token.call_number + 1, metadata_offset=self._backend.image().offset)
         return token._replace(layout=self._layout(caller, topic, token))
 
@@ -127,7 +182,7 @@ class Sending:
         if token.producer_epoch < EPOCH_MAX:
             return token._replace(producer_epoch=token.producer_epoch + 1, sequences={})
         try:
-            return token._replace(producer_id=await self._ids.take(), producer_epoch=0, sequences={})
+            return await self._with_new_ids(token)
         except LogClusterError as error:
             raise self._unfinished(error) from error
 

@@ -161,7 +161,9 @@ class Writes:
 
     async def _append(self, topic: TopicImage, batches: dict[int, list[Batch]], deadline_ms: int) -> None:
         token = self._token
-        writer = Writer(self._caller, token.producer_id, token.producer_epoch, token.transactional_id)
+        writer = Writer(
+            self._caller, token.producer_id, token.producer_epoch, token.transactional_id, len(topic.partitions)
+        )
         appender = Appender(self._backend, topic, writer, {}, deadline_ms=deadline_ms)
         self._appenders.append(appender)
         await appender.append(batches)

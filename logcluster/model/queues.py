@@ -36,8 +36,8 @@ class QueueStall(NamedTuple):
 
     The faults are `"state-unavailable"`, `"read-failed"`, `"dead-letters"` and `"retry-limit"`. The types `"blocked"`
     and `"in-flight-limit"` result from the queue's own policy. `"open-transaction"` lasts until a producer ends its
-    transaction. `"log-pinned"` does not stop deliveries: an old unfinished record prevents the deletion of finished
-    ones.
+    transaction, and `"added-partitions"` until other partitions have finished their earlier records. `"log-pinned"`
+    does not stop deliveries: an old unfinished record prevents the deletion of finished ones.
     """
     message: str
     """An explanation for people."""

@@ -131,6 +131,7 @@ class ContextBuilder:
             producers=producers,
         )
         produce.may_be_replaced = broker.isolation.may_be_replaced
+        produce.image = lambda: broker.loader.image
         budget = security.request_budget(access)
         environment.settings.watch(lambda current: current.listeners.request_bytes_max, budget.resize)
         environment.settings.watch(lambda current: current.broker.validate_records, produce.set_deep_check)

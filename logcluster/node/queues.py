@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from logcluster.api.queue_service import QueueServicer
-from logcluster.api.queue_state_service import QueueStateServicer
+from logcluster.api.queue_state_service import QueueBoundaryServicer, QueueStateServicer
 from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
 from logcluster.broker.coordinators.queues.host import LocalQueueStates
@@ -13,6 +13,7 @@ from logcluster.broker.coordinators.queues.state_client import QueueStates
 from logcluster.broker.coordinators.queues.stored_queues import StoredQueues
 from logcluster.broker.queues.added_partitions import KeyOrderCheck
 from logcluster.broker.queues.all_queues import AllQueues
+from logcluster.broker.queues.boundaries import Boundaries
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.retention import RetentionGuard
@@ -100,6 +101,8 @@ class Queues(Component):
         ends = EndOffsets(context.replicas, context.channels, context.image)
         key_order = KeyOrderCheck(self.host.environment, self.everywhere, ends, context.access)
         context.admin.partition_checks.append(key_order.check)
+        self._boundaries = Boundaries(self.host, context.replicas, context.channels)
+        self.host.environment.first_unfinished = self._boundaries.first_unfinished
         self._scope = TaskScope("queues", on_fault=context.on_fault)
         guard = RetentionGuard(self.host, has_queues=self._has_queues, clock=clock, scope=self._scope)
         guard.on_release = context.replicas.watch_retention(guard.release)
@@ -125,6 +128,8 @@ class Queues(Component):
         servicer = QueueServicer(self.requests(), turns=self._context.turns)
         server.add_public(queues_pb2_grpc.add_QueueServiceServicer_to_server, servicer)
         server.add_internal(internal.add_QueueStateServiceServicer_to_server, QueueStateServicer(self.local_states))
+        boundaries = QueueBoundaryServicer(self._boundaries.count_finished)
+        server.add_internal(internal.add_QueueBoundaryServiceServicer_to_server, boundaries)
 
     def add_metrics(self, metrics: NodeMetrics) -> None:
         if not metrics.is_measuring:

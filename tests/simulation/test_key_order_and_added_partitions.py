@@ -1,10 +1,11 @@
-"""Partitions are not added while that would let a record overtake an unfinished one with its key."""
+"""Added partitions let no record overtake an unfinished one with its key."""
 
 import asyncio
 
 import pytest
 from support.sim import backups
 
+from logcluster.client.sending.partitioner import key_hash
 from logcluster.model.errors import InvalidPartitions
 
 
@@ -85,3 +86,151 @@ def test_a_queue_whose_workers_no_longer_ask_for_order_is_no_obstacle():
         assert len((await client.admin.create_partitions("t", 2)).partitions) == 2
 
     backups.play(script)
+
+
+KEYS = [b"account-%d" % number for number in range(24)]
+
+
+async def send(producer, value):
+    await producer.send_many("t", [(key, value) for key in KEYS])
+
+
+async def check_order(client, values, *, between=None):
+    """Work off the queue. Each round holds all that it can get, so a record that overtakes another is seen."""
+    finished = {key: [] for key in KEYS}
+    async with client.queue("t", group="bank", ordered="key") as queue:
+        while True:
+            held = []
+            while jobs := await queue.read(1_000, timeout_ms=3_000):
+                held += jobs
+            if not held:
+                break
+            assert len({job.key for job in held}) == len(held), "two records of a key are in flight"
+            for job in held:
+                finished[job.key].append(job.value)
+            if between is not None:
+                await between()
+            await queue.ack(held)
+    assert finished == dict.fromkeys(KEYS, values)
+
+
+async def grow_while_sending(client):
+    await client.admin.create_topic("t", partitions=2)
+    async with client.producer() as producer:
+        await send(producer, b"open")
+        await client.admin.create_partitions("t", 3)
+        await send(producer, b"pay")
+        await client.admin.create_partitions("t", 5)
+        await send(producer, b"close")
+
+
+def test_a_queue_that_begins_after_the_change_keeps_the_order():
+    async def script(_world, client):
+        await grow_while_sending(client)
+        await check_order(client, [b"open", b"pay", b"close"])
+
+    backups.play(script)
+
+
+@pytest.mark.parametrize("has_setting", [False, True])
+def test_a_queue_that_is_reset_after_the_change_keeps_the_order(has_setting):
+    async def script(world, client):
+        await grow_while_sending(client)
+        await client.admin.alter_group_config("bank", {"queue.order.by.key": has_setting})
+        await work(client, ordered="key")
+        for partition in reversed(range(5)):
+            await client.admin.queues.reset("bank", "t", partition, 0)
+            await asyncio.sleep(0.5)
+        await check_order(client, [b"open", b"pay", b"close"])
+
+    backups.play(script)
+
+
+def test_the_boundary_survives_a_crash_and_the_wait_is_explained():
+    async def script(world, client):
+        await grow_while_sending(client)
+        world.nodes[0].crash()
+        world.nodes[0].start()
+        await asyncio.sleep(15)
+        stalls = []
+
+        async def describe():
+            described = await client.admin.queues.describe("bank")
+            stalls.append({one.stall.reason for one in described.partitions if one.stall})
+
+        await check_order(client, [b"open", b"pay", b"close"], between=describe)
+        assert stalls == [{"added-partitions"}, {"added-partitions"}, set()]
+
+    backups.play(script)
+
+
+async def grow_elsewhere(world, partitions):
+    async with world.connect(world.driver) as other:
+        await other.admin.create_partitions("t", partitions)
+
+
+@pytest.mark.parametrize("options", [{}, {"idempotent": False}])
+def test_a_producer_that_has_the_former_count_keeps_the_order(options):
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=2)
+        async with client.producer(**options) as producer:
+            await send(producer, b"open")
+            await grow_elsewhere(world, 3)
+            futures = [producer.send_nowait("t", b"pay", key) for key in KEYS]
+            acks = [await future for future in futures]
+            assert [ack.partition for ack in acks] == [key_hash(key) % 3 for key in KEYS]
+            await send(producer, b"close")
+        await check_order(client, [b"open", b"pay", b"close"])
+
+    backups.play(script)
+
+
+def test_a_transaction_that_spans_the_change_keeps_the_order():
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=2)
+        producer = client.producer(transactional_id="x", batch_size_bytes=128)
+        async with producer, producer.transaction() as transaction:
+            await send(transaction, b"open")
+            await grow_elsewhere(world, 3)
+            await send(transaction, b"pay")
+            await client.admin.create_partitions("t", 4)
+            await send(transaction, b"close")
+        await check_order(client, [b"open", b"pay", b"close"])
+
+    backups.play(script)
+
+
+def test_a_named_partition_is_kept():
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=1)
+        async with client.producer() as producer:
+            await producer.send("t", b"first")
+            await grow_elsewhere(world, 3)
+            futures = [producer.send_nowait("t", b"named", key, partition=0) for key in KEYS]
+            assert {(await future).partition for future in futures} == {0}
+
+    backups.play(script)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_producers_that_write_throughout_the_change_keep_the_order(seed):
+    values = [b"%d" % number for number in range(12)]
+
+    async def write(client, keys):
+        async with client.producer() as producer:
+            for value in values:
+                for key in keys:
+                    producer.send_nowait("t", value, key)
+                await asyncio.sleep(0.002)
+
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=2)
+        async with world.connect(world.driver) as other:
+            writers = asyncio.gather(write(client, KEYS[::2]), write(other, KEYS[1::2]))
+            for partitions in (3, 5):
+                await asyncio.sleep(0.006)
+                await client.admin.create_partitions("t", partitions)
+            await writers
+        await check_order(client, values)
+
+    backups.play(script, seed=seed, brokers=3)

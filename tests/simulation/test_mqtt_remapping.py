@@ -229,9 +229,11 @@ async def test_added_partitions_are_read_from_their_start_and_get_the_wills_of_t
     elect = depose_after_check(cluster)
     await add_partitions(cluster)
     async with cluster.world.connect(cluster.world.driver) as client, client.producer() as producer:
-        await producer.send("mqtt", b"online", key=b"t")
-    await cluster.world.sleep_ms(3_000)
-    elect()
+        sent = producer.send_nowait("mqtt", b"online", key=b"t")
+        await cluster.world.sleep_ms(3_000)
+        assert not sent.done()  # it could overtake what the shard has not read
+        elect()
+        await sent
     await device.close(publishes_will=True)
     assert await received(cluster) == [b"online", b"offline"]
     assert all(record.partition for record in await cluster.logged())

@@ -329,9 +329,14 @@ type PartitionProduce struct {
 	Payload isPartitionProduce_Payload `protobuf_oneof:"payload"`
 	// The topic ID that the client expects. If the topic was recreated with a different ID, the
 	// partition fails with UnknownTopicId. Not checked if absent or empty.
-	TopicId       []byte `protobuf:"bytes,6,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	TopicId []byte `protobuf:"bytes,6,opt,name=topic_id,json=topicId,proto3,oneof" json:"topic_id,omitempty"`
+	// The partition count by which the client has mapped the keys. If partitions have been added since,
+	// the batch fails with FencedLeaderEpoch and the fact `outdated_count`, unless an earlier attempt
+	// has stored it. Map its records again, so that their keys stay in order. Requires `batch` and
+	// `leader_epoch`. Not checked if 0.
+	PartitionCount int32 `protobuf:"varint,7,opt,name=partition_count,json=partitionCount,proto3" json:"partition_count,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PartitionProduce) Reset() {
@@ -415,6 +420,13 @@ func (x *PartitionProduce) GetTopicId() []byte {
 		return x.TopicId
 	}
 	return nil
+}
+
+func (x *PartitionProduce) GetPartitionCount() int32 {
+	if x != nil {
+		return x.PartitionCount
+	}
+	return 0
 }
 
 type isPartitionProduce_Payload interface {
@@ -2000,14 +2012,15 @@ const file_logcluster_v1_data_proto_rawDesc = "" +
 	"partitions\x12)\n" +
 	"\x10transactional_id\x18\x04 \x01(\tR\x0ftransactionalId\x12\x1d\n" +
 	"\n" +
-	"slows_down\x18\x05 \x01(\bR\tslowsDown\"\x86\x02\n" +
+	"slows_down\x18\x05 \x01(\bR\tslowsDown\"\xaf\x02\n" +
 	"\x10PartitionProduce\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12&\n" +
 	"\fleader_epoch\x18\x03 \x01(\x05H\x01R\vleaderEpoch\x88\x01\x01\x12\x16\n" +
 	"\x05batch\x18\x04 \x01(\fH\x00R\x05batch\x125\n" +
 	"\arecords\x18\x05 \x01(\v2\x19.logcluster.v1.RecordListH\x00R\arecords\x12\x1e\n" +
-	"\btopic_id\x18\x06 \x01(\fH\x02R\atopicId\x88\x01\x01B\t\n" +
+	"\btopic_id\x18\x06 \x01(\fH\x02R\atopicId\x88\x01\x01\x12'\n" +
+	"\x0fpartition_count\x18\a \x01(\x05R\x0epartitionCountB\t\n" +
 	"\apayloadB\x0f\n" +
 	"\r_leader_epochB\v\n" +
 	"\t_topic_id\"o\n" +

@@ -364,6 +364,7 @@ def _batches(items: list[pb.PartitionProduce], response: pb.ProduceResponse) -> 
         ack.topic, ack.partition = topic, partition
         leader_epoch = item.leader_epoch if item.HasField("leader_epoch") else None
         batch = IncomingBatch(topic, partition, item.topic_id, data, leader_epoch, ack)
+        batch.partition_count = item.partition_count
         if not data and item.records.records:
             batch.records = TypedRecords(item.records)
         batches.append(batch)

@@ -170,6 +170,10 @@ class LogTopics:
             return None
         return partial(self.map.check_record, name)
 
+    def is_held(self, name: str) -> bool:
+        """Whether other producers' records for this topic must wait like new MQTT messages; see `Handover`."""
+        return self.is_moving and name in self.map.topics
+
     def _hash(self, name: str, key: bytes) -> int:
         topic = self._environment.metadata.image.topic_by_name(name)
         return PARTITIONERS[DEFAULT_PARTITIONER if topic is None else topic.settings.partitioner](key)

@@ -1,7 +1,7 @@
 """Refuses to add partitions to a topic while a queue that is ordered by key has unfinished records in it.
 
-More partitions move keys, also between the old partitions. Each partition orders only its own records, so the next
-record of a key would overtake those that are still waiting (P7).
+More partitions move keys, also between the old partitions (P7). `boundary_gate` orders the records of our own
+producers across the change, but Kafka producers ignore the boundary, and standbys and backups lack it.
 """
 
 from __future__ import annotations

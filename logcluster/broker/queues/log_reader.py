@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 
 from logcluster.broker.cluster_clock import is_certain
 from logcluster.broker.queues.bodies import Reservation
+from logcluster.broker.queues.boundary_gate import BoundaryGate
 from logcluster.broker.queues.budget import QueueBudget
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.queues.expiry import MessageExpiry
@@ -91,6 +92,7 @@ class LogReader:
 
     Attributes:
         core: set when the queue state is loaded.
+        gate: set with `core` if the queue is ordered and its topic has grown.
         charge: updates the core's memory pressure. It is set with `core`.
         failure: why reading ahead currently fails.
         is_reading: `on_records` will be called again.
@@ -108,6 +110,7 @@ class LogReader:
         on_records: Callable[[], None],
     ) -> None:
         self.core: QueuePartitionState | None = None
+        self.gate: BoundaryGate | None = None
         self.window = RecordWindow(environment.memory)
         self.gaps = UnreadGaps(replica)
         self.delays = UnreadDelays(replica)
@@ -140,6 +143,8 @@ class LogReader:
         self.window.clear()
         self.delays = UnreadDelays(self._replica)
         self._expiry.end()
+        if self.gate is not None:
+            self.gate.end()
         self.core = self.failure = self.store_failure = self._redelivery_failure = None
         self._on_records = self.charge = _nothing
 
@@ -301,6 +306,8 @@ class LogReader:
         core.end_offset = stable_offset = self._replica.last_stable_offset
         if core.read_offset >= stable_offset:
             return False
+        if self.gate is not None and self.gate.held_offset is not None:
+            return False
         if self._wanted_count(core) > 0:
             return core.priorities is None or not core.priorities.is_ranking
         if (priorities := core.priorities) is not None:
@@ -404,6 +411,9 @@ class LogReader:
             return
         read = await self._read_at(core.read_offset, self._demand(core) or SCANNED_AT_ONCE_COUNT_MAX)
         for stored in read.batches:
+            if self.gate is not None and self.gate.holds(stored.header):
+                read = read._replace(next_offset=stored.header.base_offset)
+                break
             if not self._wants_more():
                 return  # well compressed batches hold far more than was asked for
             batch = await self._cut(stored)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
+from logcluster.broker.queues.boundary_gate import BoundaryGate
 from logcluster.broker.queues.budget import QueueBudget
 from logcluster.broker.queues.dead_letters import DeadLetterCopier
 from logcluster.broker.queues.environment import Environment
@@ -194,6 +195,16 @@ class QueuePartitionDriver:
         self._expiry.resume(core)
         core.set_gap(self._expiry.gap)
         self.reader.core, self.reader.charge = core, self._charge
+        topic = environment.image().topics.get(replica.topic_id)
+        if self.order == "key" and topic is not None and topic.growths:
+            self.reader.gate = BoundaryGate(
+                self.name.group,
+                self.leadership,
+                environment,
+                topic.growths,
+                may_ask=self._may_cross_boundary,
+                on_open=self.reader.read_on,
+            )
         self.reader.follow_delay()
         self.reader.require_scan()
         self._writer = StateWriter(
@@ -240,6 +251,11 @@ class QueuePartitionDriver:
         )
         self._after_change()
         self.reader.read_on()
+
+    def _may_cross_boundary(self) -> bool:
+        """Without workers, only expiry needs to. After a reset it waits too: other partitions may be reset next."""
+        has_workers = bool(self._present) or self.has_receivers
+        return has_workers or (self._expiry.is_topics_queue and self._reset_offset is None)
 
     def on_high_watermark(self, high_watermark: int) -> None:
         """There may be more to read."""

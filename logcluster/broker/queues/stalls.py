@@ -24,7 +24,8 @@ _CLUSTER_HINT: Final = "`logcluster partition ls --unhealthy` shows partitions t
 
 def find_stall(queue: QueuePartitionDriver, now_ms: int) -> QueueStall | None:
     """What holds the queue up at this moment. Of several reasons, the one that may cause the others."""
-    found = _find_fault(queue) or _find_limit(queue, now_ms) or _find_transaction(queue, now_ms) or _find_pin(queue)
+    found = _find_fault(queue) or _find_limit(queue, now_ms) or _find_transaction(queue, now_ms)
+    found = found or _find_boundary(queue) or _find_pin(queue)
     return None if found is None else QueueStall(queue.name.group, queue.topic, queue.name.partition, *found)
 
 
@@ -88,6 +89,16 @@ def _find_transaction(queue: QueuePartitionDriver, now_ms: int) -> tuple[str, st
         return None
     message = f"the records from offset {offset} on are not delivered or counted until an open transaction ends"
     return "open-transaction", message, OPEN_TRANSACTION_HINT
+
+
+def _find_boundary(queue: QueuePartitionDriver) -> tuple[str, str, str] | None:
+    if (gate := queue.reader.gate) is None or gate.awaited_partition is None:
+        return None
+    message = (
+        f"the records from offset {gate.held_offset} on were written after partitions were added, and wait for the "
+        f"earlier records of partition {gate.awaited_partition}, which may have the same keys"
+    )
+    return "added-partitions", message, "delivery resumes when the workers have finished those records"
 
 
 def _find_pin(queue: QueuePartitionDriver) -> tuple[str, str, str] | None:

@@ -32,11 +32,15 @@ from logcluster.broker.requests.transactional_batches import (
     check_transactional,
 )
 from logcluster.broker.requests.typed_records import NewRecords, ProducerSequence, fill_in_steps
+from logcluster.core.metadata.growths import is_outdated
+from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.producer_budget import ProducerBudget
 from logcluster.model.caller import Caller
 from logcluster.model.errors import (
+    FencedLeaderEpoch,
     InvalidProducerEpoch,
     InvalidRequest,
+    LeaderNotAvailable,
     LogClusterError,
     NotLeaderOrFollower,
     OutOfOrderSequenceNumber,
@@ -101,6 +105,9 @@ class ProduceHandler:
         self._new_logs = new_logs
         self.may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False
         """See `Isolation.may_be_replaced`."""
+        self.image: Callable[[], MetadataImage] | None = None
+        self.is_held: Callable[[str], bool] = lambda _: False
+        """See `LogTopics.is_held`."""
         self._joiner = joiner or TransactionJoiner(None, clock=clock)
         self._refusals = refusals
         self._note_refusal = None if refusals is None else refusals.note
@@ -221,6 +228,8 @@ class ProduceHandler:
             if header.attributes & TRANSACTIONAL_FLAG or call.transactional_id:
                 check_transactional(header, call.transactional_id, acks_all=acks_all)
                 self._access.check(call.caller, _WRITE_TRANSACTIONAL_ID, call.transactional_id)
+            if batch.partition_count:
+                self._check_partition_count(batch, replica)
             producer_id = header.producer_id
             rest = self._check(batch, replica, is_new)
         else:
@@ -251,6 +260,24 @@ class ProduceHandler:
                 waiting_size_bytes_max=WAITING_SIZE_BYTES_MAX if call.transactional_id else None,
             )
         call.count += 1
+
+    def _check_partition_count(self, batch: IncomingBatch, replica: Replica) -> None:
+        """Refuse keys that were mapped for the other side of a boundary. The append checks the epoch again."""
+        topic = None if self.image is None else self.image().topics.get(replica.topic_id)
+        if topic is None or not topic.growths or batch.leader_epoch is None:
+            return
+        is_transactional = bool(batch.call.transactional_id)
+        if is_outdated(topic.growths, replica.index, batch.leader_epoch, batch.partition_count):
+            # `holds` raises for a stale epoch or sequence: a late attempt of a `Send` must not be mapped again. In a
+            # transaction, that error would be reported to the coordinator.
+            if not (_is_retry(batch, replica) if is_transactional else replica.holds(batch.header)):
+                raise FencedLeaderEpoch(
+                    f"topic {topic.name!r} has more than {batch.partition_count} partitions, so its keys have moved",
+                    outdated_count=batch.partition_count,
+                )
+        # A transaction is not held, because the pause waits for its end.
+        elif self.is_held(topic.name) and not is_transactional and not _is_retry(batch, replica):
+            raise LeaderNotAvailable(f"topic {topic.name!r} is paused until its earlier MQTT messages have been read")
 
     def _filtered(
         self, batch: IncomingBatch, rest: Prepare | None, header_filter: HeaderFilter, replica: Replica

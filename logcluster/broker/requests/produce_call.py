@@ -39,6 +39,7 @@ class IncomingBatch:
         data: released as soon as the batch is appended or refused.
         origin: see `BatchRecords`.
         leader_epoch: the epoch that the client expects, or None for any.
+        partition_count: the count by which the client has mapped the keys, or 0 if it does not say.
         part: the listener's own part of the response.
         records: typed records, which are packed into `data`.
         previous: the attempt that `attempt` continues, for clients that pipeline their first batches.
@@ -56,6 +57,7 @@ class IncomingBatch:
         "origin",
         "part",
         "partition",
+        "partition_count",
         "position",
         "previous",
         "records",
@@ -84,6 +86,7 @@ class IncomingBatch:
         self.topic_id = topic_id
         self.data = data
         self.leader_epoch = leader_epoch
+        self.partition_count = 0
         self.part = part
         self.origin: int | None = None
         self.records: NewRecords | None = None

@@ -18,6 +18,8 @@ Pure: time is passed as `now_ms`, and `sender` does the I/O. The rules for each 
 - A queue belongs to a topic id, not to a name. When the topic is deleted, its waiting batches fail. A recreated topic
   gets new queues, which start at sequence 0 with an unused producer epoch. If it turns out to be the same topic, new
   records could otherwise be mistaken for duplicates.
+- When partitions are added, a topic sends no new batch until each sent one is written or refused for its partition
+  count. The remaining records then move to the new partitions of their keys; see `Route.move`.
 - A transaction has one externally assigned producer epoch and allows no gap: the first lost record fails the
   transaction. A split batch keeps its sequence range.
 
@@ -28,6 +30,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
@@ -57,6 +60,11 @@ _FAILED_KEPT_MAX: Final = 256
 _NO_CODEC: Final = (Compression.NONE, NO_TOPIC_LIMIT)
 _by_order = attrgetter("order")
 _is_idle = attrgetter("is_idle")
+
+
+def is_misrouted(error: LogClusterError | None) -> bool:
+    """Whether a leader lacks the batch and refuses it, because partitions were added after its keys were mapped."""
+    return error is not None and "outdated_count" in error.facts
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,6 +101,8 @@ class Accumulator:
         """Of a transaction: why nothing of it counts any more."""
         self.failed: list[Batch] = []
         """Batches given up, until the producer has reported them."""
+        self.moves: dict[str, Callable[[], list[PartitionQueue]]] = {}
+        """`Route.move` of each topic that has yet to use its added partitions."""
         self._queues: dict[tuple[str, int], PartitionQueue] = {}
         self._retired: list[PartitionQueue] = []
         """Of topics that are gone, with batches in flight."""
@@ -113,6 +123,7 @@ class Accumulator:
     def retire_topic(self, topic: str, error: LogClusterError) -> None:
         """The topic is gone: give up what waits for it, for this reason; what is in flight waits for its answer."""
         self._retired = [queue for queue in self._retired if not queue.is_idle]
+        self.moves.pop(topic, None)
         for key in [key for key in self._queues if key[0] == topic]:
             queue = self._queues.pop(key)
             queue.retire(error)
@@ -146,6 +157,7 @@ class Accumulator:
     def close(self) -> None:
         """Release the queues, which must be idle."""
         self._queues.clear()
+        self.moves.clear()
 
     def lose(self, error: LogClusterError) -> None:
         """Something of the transaction is lost, so nothing of it counts any more."""
@@ -196,9 +208,11 @@ class PartitionQueue:
         "_options",
         "_size_bytes_max",
         "in_flight",
+        "is_moving",
         "next_sequence",
         "open_batch",
         "partition",
+        "partition_count",
         "pending",
         "producer_epoch",
         "producer_id",
@@ -218,6 +232,10 @@ class PartitionQueue:
         """Of the topic the records are meant for; empty: of whichever has the name."""
         self.retired_for: LogClusterError | None = None
         """Why nothing goes out any more: the topic is gone."""
+        self.partition_count = 0
+        """By which the keys of its records were mapped; 0 once the application has named this partition for a key."""
+        self.is_moving = False
+        """Partitions were added, so only batches that may be written already are sent."""
         self.open_batch: Batch | None = None
         """Takes records; the last one of `pending`."""
         self.pending: deque[Batch] = deque()
@@ -244,6 +262,27 @@ class PartitionQueue:
     @property
     def is_idle(self) -> bool:
         return not (self.pending or self.in_flight or self.retries)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether none of the unresolved batches is written, or can still be."""
+        return not self.in_flight and (not self.retries or is_misrouted(self.retries[0].last_error))
+
+    def take_unwritten(self) -> list[Batch]:
+        """Remove all batches of a queue that `is_settled`, and return them in order."""
+        if self.retries and not self._is_transactional:
+            self._is_reset_due = self._options.is_idempotent
+        elif self.retries:
+            first = self.retries[0]
+            if first.unknown_error is not None:
+                # Its sequences cannot be reused: a former leader that has the batch could return.
+                self.abandon(first.unknown_error)
+            self.next_sequence = first.base_sequence
+        self.close_batch()
+        batches = [*self.retries, *self.pending]
+        self.retries.clear()
+        self.pending.clear()
+        return batches
 
     # Records in.
 
@@ -291,6 +330,8 @@ class PartitionQueue:
         """
         if self._options.is_idempotent and not self._prepare_identity():
             return None
+        if self.is_moving and (not self.retries or is_misrouted(self.retries[0].last_error)):
+            return None
         if self.retries:
             batch = self.retries[0]
             if not self._may_retry(batch, now_ms, leader_epoch):
@@ -323,7 +364,8 @@ class PartitionQueue:
         due: int | None = None
         if self.retries:
             first = self.retries[0]
-            due = min(first.not_before_ms, first.deadline_ms)
+            is_held = self.is_moving and is_misrouted(first.last_error)
+            due = first.deadline_ms if is_held else min(first.not_before_ms, first.deadline_ms)
         if self.pending:
             first = self.pending[0]
             wait_until_ms = first.deadline_ms

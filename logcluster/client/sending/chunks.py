@@ -62,6 +62,8 @@ def append_each(
     """Append records of the chunk from `begin` on, each to the open batch of its partition; returns where to go on."""
     queues, partition_count, key_hash = route.queues, route.partition_count, route.key_hash
     named_queue = route.sticky_queue if partition is None else queues[partition]
+    if partition is not None:  # the chunk may have keys
+        queues[partition].partition_count = 0
     room_bytes = accumulator.options.buffer_size_bytes - accumulator.buffered_size_bytes
     used_bytes = 0
     position = begin

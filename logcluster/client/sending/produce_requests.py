@@ -22,10 +22,14 @@ _BATCH: Final = bytes((data_pb2.PartitionProduce.BATCH_FIELD_NUMBER << 3 | _SIZE
 
 
 @lru_cache(maxsize=4_096)
-def encode_place(topic: str, partition: int, leader_epoch: int, topic_id: bytes) -> bytes:
+def encode_place(topic: str, partition: int, leader_epoch: int, topic_id: bytes, partition_count: int = 0) -> bytes:
     """What a request says of a partition besides its batch."""
     return data_pb2.PartitionProduce(
-        topic=topic, partition=partition, leader_epoch=leader_epoch, topic_id=topic_id or None
+        topic=topic,
+        partition=partition,
+        leader_epoch=leader_epoch,
+        topic_id=topic_id or None,
+        partition_count=partition_count,
     ).SerializeToString()
 
 

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from operator import attrgetter
 from typing import Final
 
 from logcluster.client.context import Context
 from logcluster.client.metadata import Metadata
 from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
-from logcluster.client.sending.arguments import checked_partition
+from logcluster.client.sending.arguments import PLAUSIBLE_TIMESTAMP_MS_MAX, checked_partition
+from logcluster.client.sending.batch import Batch, Part
 from logcluster.client.sending.partitioner import StickyPartition, key_hash, key_hash_of
 from logcluster.model.errors import UnknownTopicOrPartition
 from logcluster.model.limits import MESSAGE_SIZE_BYTES_DEFAULT
 from logcluster.model.probes import probe
+from logcluster.record.batch import decode_records
 from logcluster.record.compression import codec_for_topic
 from logcluster.runtime import forks
 
@@ -24,23 +27,36 @@ class _Queues(dict[int, PartitionQueue]):
     Each is created on first use, since a large topic may have idle partitions.
     """
 
-    __slots__ = ("_accumulator", "_topic", "_topic_id")
+    __slots__ = ("_accumulator", "_topic", "_topic_id", "is_moving", "partition_count")
 
-    def __init__(self, accumulator: Accumulator, topic: str, topic_id: bytes) -> None:
+    def __init__(self, accumulator: Accumulator, topic: str, topic_id: bytes, partition_count: int) -> None:
         super().__init__()
+        self.partition_count, self.is_moving = partition_count, False
         self._accumulator = accumulator
         self._topic = topic
         self._topic_id = topic_id
 
     def __missing__(self, partition: int) -> PartitionQueue:
         queue = self[partition] = self._accumulator.queue(self._topic, partition, self._topic_id)
+        queue.partition_count, queue.is_moving = self.partition_count, self.is_moving
         return queue
 
 
 class Route:
     """A topic with its queues by partition number."""
 
-    __slots__ = ("_metadata", "key_hash", "partition_count", "queues", "sticky", "sticky_queue", "topic", "topic_id")
+    __slots__ = (
+        "_accumulator",
+        "_metadata",
+        "key_hash",
+        "known_count",
+        "partition_count",
+        "queues",
+        "sticky",
+        "sticky_queue",
+        "topic",
+        "topic_id",
+    )
 
     def __init__(
         self,
@@ -54,8 +70,10 @@ class Route:
     ) -> None:
         self.topic = topic
         self.topic_id = topic_id
-        self.queues = _Queues(accumulator, topic, topic_id)
-        self.partition_count = partition_count
+        self.queues = _Queues(accumulator, topic, topic_id, partition_count)
+        self.partition_count = self.known_count = partition_count
+        """Keys are mapped by the first, which follows the second in `move`."""
+        self._accumulator = accumulator
         self.key_hash = key_hash
         self.sticky = sticky
         self.sticky_queue: PartitionQueue | None = None
@@ -81,20 +99,72 @@ class Route:
             return self.queues[self.key_hash(key or b"") % self.partition_count]
         if type(partition) is not int:
             partition = checked_partition(partition)
-        if not 0 <= partition < self.partition_count:
+        if not 0 <= partition < self.known_count:
             self._metadata.request_refresh()
             raise UnknownTopicOrPartition(
-                f"topic {self.topic!r} has partitions 0 to {self.partition_count - 1}, not {partition}",
+                f"topic {self.topic!r} has partitions 0 to {self.known_count - 1}, not {partition}",
                 hint="choose an existing partition, or omit `partition`; if it was just added, send the record again",
                 topic=self.topic,
                 partition=partition,
             )
-        return self.queues[partition]
+        queue = self.queues[partition]
+        if key is not None:
+            queue.partition_count = 0
+        return queue
 
     def has_new_partitions(self, partition_count: int) -> None:
-        """Partitions were added."""
-        self.partition_count = partition_count
+        """Partitions were added. Keys keep their partitions until `move` succeeds."""
+        self.known_count = partition_count
+        self._set_moving(is_moving=True)
+        self._accumulator.moves[self.topic] = self.move
+        if all(queue.is_idle for queue in self.queues.values()):
+            self.move()
+
+    def _set_moving(self, *, is_moving: bool) -> None:
+        self.queues.is_moving = is_moving
+        for queue in self.queues.values():
+            queue.is_moving = is_moving
+
+    def move(self) -> list[PartitionQueue]:
+        """Switch to the new count, unless a batch may still be written. Return the queues that can send again.
+
+        The unwritten records go to the new partitions of their keys, so that no later record overtakes them.
+        """
+        mapped = [queue for queue in self.queues.values() if queue.partition_count]
+        if not all(queue.is_settled for queue in mapped):
+            return []
+        del self._accumulator.moves[self.topic]
+        self.partition_count = self.queues.partition_count = self.known_count
         self.sticky_queue = None
+        self._set_moving(is_moving=False)
+        batches = [batch for queue in mapped for batch in queue.take_unwritten()]
+        for queue in mapped:
+            queue.partition_count = self.partition_count
+        for batch in sorted(batches, key=attrgetter("created_ms")):  # which keeps the order of each partition
+            self._remap(batch)
+        for queue in self.queues.values():
+            queue.close_batch()
+        return [queue for queue in self.queues.values() if not queue.is_idle]
+
+    def _remap(self, batch: Batch) -> None:
+        records = decode_records(batch.builder.build(), check_crc=False)
+        share_bytes, rest_bytes = divmod(batch.buffered_size_bytes, len(records))
+        parts = []
+        for index, record in enumerate(records):
+            fields = (record.timestamp, record.key, record.value, record.headers)
+            key = record.key
+            queue = self.queues[batch.partition if key is None else self.key_hash(key) % self.partition_count]
+            is_alone = record.timestamp > PLAUSIBLE_TIMESTAMP_MS_MAX  # a broker may reject it
+            target = queue.open_batch
+            if target is None or is_alone or not target.append(*fields):
+                target = queue.begin_batch(batch.created_ms)
+                target.origin = batch.origin
+                target.append(*fields)
+            if is_alone:
+                queue.close_batch()
+            target.buffered_size_bytes += share_bytes + (index < rest_bytes)
+            parts.append(Part(index, target, target.record_count - 1))
+        batch.move_to(parts)
 
 
 class Routes(dict[str, Route]):
@@ -153,6 +223,6 @@ class Routes(dict[str, Route]):
                 has_lost = True
             elif partition_count := cache.partition_count(topic):
                 self._follow_settings(route)
-                if partition_count != route.partition_count:
+                if partition_count != route.known_count:
                     route.has_new_partitions(partition_count)
         return has_lost

@@ -22,7 +22,7 @@ from grpc.aio import AioRpcError
 from logcluster.client.context import Context
 from logcluster.client.fetching.stalls import LOG_INTERVAL_MS, QUIET_MS
 from logcluster.client.retry import retry
-from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
+from logcluster.client.sending.accumulator import Accumulator, PartitionQueue, is_misrouted
 from logcluster.client.sending.batch import Batch
 from logcluster.client.sending.outages import Outages
 from logcluster.client.sending.produce_requests import encode_partition, encode_place, encode_rest
@@ -194,6 +194,10 @@ class Sender:
         dirty, self._dirty = self._to_look_at(), {}
         if dirty:
             self._send_ready(dirty)
+        if self._accumulator.moves:
+            for move in list(self._accumulator.moves.values()):
+                for queue in move():
+                    self.wake(queue)
         if self._accumulator.is_identity_needed and self._active:
             self._ask_identity()
         if self._space_waiters:
@@ -351,10 +355,11 @@ class Sender:
         self._drain_soon()
 
     def _request(self, flight: _Flight, timeout_ms: int) -> bytes:
-        transactional_id = self._transactional_id
+        transactional_id, is_answered = self._transactional_id, self._acks != data_pb2.ACKS_NONE
         parts: list[Buffer] = [encode_rest(self._acks, timeout_ms, transactional_id or "")]
         for queue, batch in flight.batches:
-            place = encode_place(batch.topic, batch.partition, batch.leader_epoch, queue.topic_id)
+            count = queue.partition_count if is_answered else 0  # a refusal that nobody hears would lose the batch
+            place = encode_place(batch.topic, batch.partition, batch.leader_epoch, queue.topic_id, count)
             parts += encode_partition(place, batch.payload(is_transactional=transactional_id is not None))
         return b"".join(parts)
 
@@ -386,7 +391,7 @@ class Sender:
                 error = error_from_detail(ack.error)
                 if hinted:
                     probe("client.metadata.leader_learned_from_refusal")
-                is_refresh_needed = is_refresh_needed or (error.refresh_metadata and not hinted)
+                is_refresh_needed = is_refresh_needed or (error.refresh_metadata and not hinted) or is_misrouted(error)
                 self._fail(queue, batch, error)
             elif not batch.is_done:
                 queue.succeed(batch, base_offset=ack.base_offset, log_append_time_ms=ack.log_append_time_ms)

@@ -14,7 +14,7 @@ from typing import Final
 
 from logcluster.core.controller.bulk_changes import LOOKS_PER_CHANGE
 from logcluster.core.controller.gateways import refuse_gateways
-from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, change_partition
+from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, change_partition, unchanged
 from logcluster.core.controller.placement import PlacementBroker, place
 from logcluster.core.controller.requests import (
     AlterTopicConfig,
@@ -29,6 +29,8 @@ from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.controller.user_shares import remaining_topic_config_bytes, settings_refusal, topic_config_bytes
 from logcluster.core.metadata.config_keys import config_changes
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
+from logcluster.core.metadata.growths import MARKED_PARTITIONS_MAX
 from logcluster.core.metadata.image import TopicImage
 from logcluster.core.metadata.inert_configs import check_flush_settings
 from logcluster.core.metadata.named_queues import check_changed_keys, check_leader_epoch, refuse_named_queue
@@ -37,6 +39,7 @@ from logcluster.core.metadata.records import (
     MetadataRecord,
     PartitionRecord,
     RemoveTopicRecord,
+    TopicGrowthRecord,
     TopicRecord,
 )
 from logcluster.core.metadata.registrations import BrokerRegistration, replica_hosts
@@ -377,7 +380,7 @@ class Topics:
         rest = tuple(assignments[self._changes_max :])
         del assignments[self._changes_max :]
         is_last = request.validate_only or len(assignments) == added
-        records = tuple(self._partition_records(topic.topic_id, present, assignments))
+        records = (*self._boundary_records(topic), *self._partition_records(topic.topic_id, present, assignments))
         response = TopicResult(
             name=topic.name,
             topic_id=topic.topic_id,
@@ -389,6 +392,17 @@ class Topics:
             response=response,
             more=None if is_last else replace(request, assignments=rest),
         )
+
+    def _boundary_records(self, topic: TopicImage) -> Iterator[MetadataRecord]:
+        """Mark where keys move. A standby's copy is not marked, because it grows at other offsets than its source."""
+        is_markable = len(topic.partitions) <= MARKED_PARTITIONS_MAX and not topic.settings.standby_source
+        if not is_markable or self._state.image.feature_level < FEATURE_LEVEL_MAX:
+            return
+        former = [topic.partitions[index] for index in range(len(topic.partitions))]
+        yield TopicGrowthRecord(topic_id=topic.topic_id, leader_epochs=tuple(one.leader_epoch + 1 for one in former))
+        for partition in former:
+            if partition.leader_id is not None:  # otherwise its next leader begins an epoch
+                yield replace(unchanged(partition, "partitions added"), leader_epoch=partition.leader_epoch + 1)
 
     def alter_config(self, request: AlterTopicConfig) -> Result:
         """Set and unset overrides.

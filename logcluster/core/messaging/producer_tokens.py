@@ -25,6 +25,9 @@ EPOCH_MAX: Final = 2**15 - 1
 
 _VERSION: Final = 1
 """A change of the rules in `messaging.batches` needs a new version, because a retry may reach an upgraded broker."""
+_VERSION_WITH_SPARE: Final = 2
+"""The spare producer ID follows the sequences. Release 0.14.0 refuses such a token."""
+_SPARE: Final = struct.Struct(">q")
 _HEAD: Final = struct.Struct(f">B8sQqqh16sI16pII?{KEYLESS_PARTITIONS}I")
 _SEQUENCE: Final = struct.Struct(">Ii")
 _CHECKSUM_SIZE_BYTES: Final = 4
@@ -72,6 +75,8 @@ class ProducerToken(NamedTuple):
     layout: Layout
     sequences: Mapping[int, int]
     """The next sequence of each partition that has records in this epoch."""
+    spare_id: int = -1
+    """The producer ID for the records of a call that must move to added partitions; -1 if there is none."""
 
     def schedule_id(self, index: int) -> bytes:
         """Identify a delayed record of this call. IDs increase, because they order the records of the same time."""
@@ -80,23 +85,28 @@ class ProducerToken(NamedTuple):
     def encode(self) -> bytes:
         *layout, keyless = self.layout
         layout[2] = self.layout.partitioner.encode()
-        body = _HEAD.pack(_VERSION, *self[:5], *layout, *keyless)
+        body = _HEAD.pack(_VERSION if self.spare_id < 0 else _VERSION_WITH_SPARE, *self[:5], *layout, *keyless)
         body += b"".join(_SEQUENCE.pack(*entry) for entry in self.sequences.items())
+        if self.spare_id >= 0:
+            body += _SPARE.pack(self.spare_id)
         return body + _checksum(body)
 
 
 def decode_token(data: bytes) -> ProducerToken:
     """Reverse `ProducerToken.encode`, or raise `InvalidRequest`."""
     body, checksum = data[:-_CHECKSUM_SIZE_BYTES], data[-_CHECKSUM_SIZE_BYTES:]
+    is_intact, spare_id = checksum == _checksum(body), -1
+    if len(body) > _HEAD.size and body[0] == _VERSION_WITH_SPARE:
+        body, (spare_id,) = body[: -_SPARE.size], _SPARE.unpack(body[-_SPARE.size :])
     sequence_count, rest = divmod(len(body) - _HEAD.size, _SEQUENCE.size)
-    if rest or not 0 <= sequence_count <= SEQUENCES_MAX or checksum != _checksum(body):
+    if rest or not 0 <= sequence_count <= SEQUENCES_MAX or not is_intact:
         raise _invalid()
     version, nonce, call_number, offset, producer_id, epoch, *fields = _HEAD.unpack_from(body)
     topic_id, count, partitioner, batch_bytes, call_bytes, requires_key, *keyless = fields
     layout = Layout(topic_id, count, partitioner.decode("latin-1"), batch_bytes, call_bytes, requires_key, (*keyless,))
     sequences = dict(_SEQUENCE.iter_unpack(body[_HEAD.size :]))
     if (
-        version != _VERSION
+        version != (_VERSION if spare_id < 0 else _VERSION_WITH_SPARE)
         or min(producer_id, epoch, *sequences.values()) < 0
         or call_number >= 2**63
         or not max(keyless) < count < 2**31
@@ -105,7 +115,7 @@ def decode_token(data: bytes) -> ProducerToken:
         or call_bytes > CALL_SIZE_BYTES_MAX
     ):
         raise _invalid()
-    return ProducerToken(nonce, call_number, offset, producer_id, epoch, layout, sequences)
+    return ProducerToken(nonce, call_number, offset, producer_id, epoch, layout, sequences, spare_id)
 
 
 def _checksum(body: bytes) -> bytes:

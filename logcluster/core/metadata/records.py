@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from logcluster.core.metadata.balance_intents import BalanceIntents
+from logcluster.core.metadata.growths import Growth
 from logcluster.model.external import ExternalAddress
 from logcluster.model.ids import TopicId
 from logcluster.model.moves import PartitionMove
@@ -80,6 +81,14 @@ class TopicRecord:
     topic_id: TopicId
     owner: str = ""
     """The user whose share of replicas the topic takes, if any. It grants no rights."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TopicGrowthRecord:
+    """Partitions are added to a topic; see `core.metadata.growths`."""
+
+    topic_id: TopicId
+    leader_epochs: Growth
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -248,6 +257,7 @@ MetadataRecord = (
     | UnregisterBrokerRecord
     | BrokerChangeRecord
     | TopicRecord
+    | TopicGrowthRecord
     | RemoveTopicRecord
     | PartitionRecord
     | PartitionChangeRecord

@@ -277,3 +277,26 @@ async def test_a_token_from_another_cluster_is_not_taken_for_a_producer_of_this_
     await send(via[0], renewed.token, [Record(value=b"renewed")])
     await send(via[0], await open_token(via[0], foreign.encode()), [Record(value=b"reopened")])
     assert await teams.values("t") == [b"local", b"renewed", b"reopened"]
+
+
+@pytest.mark.parametrize("is_partly_stored", [False, True])
+def test_a_call_that_meets_added_partitions_stores_each_record_once_on_the_right_side(is_partly_stored, tmp_path):
+    @with_topic(2)
+    async def play(teams, via):
+        records, hash_of = numbered(24), PARTITIONERS["murmur2"]
+        early = [record for record in records if is_partly_stored and hash_of(record.key) % 2 == 0]
+        token = await open_token(via[0])
+        await send(via[0], token, early)  # like an attempt that has reached only one leader
+        await teams.root.admin.create_partitions("t", 3)
+        responses = [await send(client, token, records, is_retry=True) for client in via]
+        for response in responses:
+            assert not response.failures
+            assert response.partitions == [hash_of(one.key) % (2 if one in early else 3) for one in records]
+            assert response.offsets == responses[0].offsets
+        await teams.root.admin.create_partitions("t", 5)
+        later = await send(via[0], responses[0].token, records, is_retry=True)
+        assert later.partitions == [hash_of(record.key) % 5 for record in records]
+        await send(via[1], token, records, is_retry=True)  # an attempt that was delayed in the network
+        assert sorted(await teams.values("t")) == sorted(2 * [record.value for record in records])
+
+    play(tmp_path)

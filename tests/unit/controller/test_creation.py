@@ -70,8 +70,8 @@ def test_a_topic_grows_in_entries_of_bounded_size_and_stays_balanced():
     first = len(bench.log)
     result = bench.do(CreatePartitions(topic="a", partitions=36))
     assert result.partitions == 36
-    assert [len(records) for _, records in bench.log[first:]] == [10, 10, 10, 3]
-    assert all(isinstance(record, PartitionRecord) for _, records in bench.log[first:] for record in records)
+    added = [sum(isinstance(record, PartitionRecord) for record in records) for _, records in bench.log[first:]]
+    assert added == [10, 10, 10, 3]
     assert [bench.controller.state.preferred_count(broker_id) for broker_id in range(4)] == [9] * 4
     assignments = tuple((index % 4, (index + 1) % 4) for index in range(25))
     bench.do(CreatePartitions(topic="a", partitions=61, assignments=assignments))

@@ -166,6 +166,7 @@ class PartitionProduce(_message.Message):
     BATCH_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_COUNT_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     leader_epoch: _builtins.int
@@ -177,6 +178,12 @@ class PartitionProduce(_message.Message):
     topic_id: _builtins.bytes
     """The topic ID that the client expects. If the topic was recreated with a different ID, the
     partition fails with UnknownTopicId. Not checked if absent or empty.
+    """
+    partition_count: _builtins.int
+    """The partition count by which the client has mapped the keys. If partitions have been added since,
+    the batch fails with FencedLeaderEpoch and the fact `outdated_count`, unless an earlier attempt
+    has stored it. Map its records again, so that their keys stay in order. Requires `batch` and
+    `leader_epoch`. Not checked if 0.
     """
     @_builtins.property
     def records(self) -> _record_pb2.RecordList:
@@ -191,10 +198,11 @@ class PartitionProduce(_message.Message):
         batch: _builtins.bytes = ...,
         records: _record_pb2.RecordList | None = ...,
         topic_id: _builtins.bytes | None = ...,
+        partition_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "batch", b"batch", "leader_epoch", b"leader_epoch", "payload", b"payload", "records", b"records", "topic_id", b"topic_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "batch", b"batch", "leader_epoch", b"leader_epoch", "partition", b"partition", "payload", b"payload", "records", b"records", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "_topic_id", b"_topic_id", "batch", b"batch", "leader_epoch", b"leader_epoch", "partition", b"partition", "partition_count", b"partition_count", "payload", b"payload", "records", b"records", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__leader_epoch: _TypeAlias = _typing.Literal["leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__leader_epoch: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch"]  # noqa: Y015

@@ -20,6 +20,58 @@ else:
 DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
+class CheckBoundaryRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    GROWTH_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    topic_id: _builtins.bytes
+    growth: _builtins.int
+    """The index of the change among those of the topic."""
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Partitions that the broker leads."""
+
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        topic_id: _builtins.bytes = ...,
+        growth: _builtins.int = ...,
+        partitions: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "growth", b"growth", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckBoundaryRequest: _TypeAlias = CheckBoundaryRequest  # noqa: Y015
+
+@_typing.final
+class CheckBoundaryResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FINISHED_COUNT_FIELD_NUMBER: _builtins.int
+    finished_count: _builtins.int
+    """How many of the partitions, counted from the first, have finished those records."""
+    def __init__(
+        self,
+        *,
+        finished_count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["finished_count", b"finished_count"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckBoundaryResponse: _TypeAlias = CheckBoundaryResponse  # noqa: Y015
+
+@_typing.final
 class QueuePartition(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -214,3 +214,79 @@ class QueueStateService:
             timeout,
             metadata,
             _registered_method=True)
+
+
+class QueueBoundaryServiceStub:
+    """Requests between the leaders of a topic's partitions, for queues that are ordered by key.
+    """
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.CheckBoundary = channel.unary_unary(
+                '/logcluster.internal.v1.QueueBoundaryService/CheckBoundary',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.CheckBoundaryRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.CheckBoundaryResponse.FromString,
+                _registered_method=True)
+
+
+class QueueBoundaryServiceServicer:
+    """Requests between the leaders of a topic's partitions, for queues that are ordered by key.
+    """
+
+    def CheckBoundary(self, request, context):
+        """Checks whether a queue has finished the records from before partitions were added.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_QueueBoundaryServiceServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'CheckBoundary': grpc.unary_unary_rpc_method_handler(
+                    servicer.CheckBoundary,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.CheckBoundaryRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_queues__pb2.CheckBoundaryResponse.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'logcluster.internal.v1.QueueBoundaryService', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+    server.add_registered_method_handlers('logcluster.internal.v1.QueueBoundaryService', rpc_method_handlers)
+
+
+ # This class is part of an EXPERIMENTAL API.
+class QueueBoundaryService:
+    """Requests between the leaders of a topic's partitions, for queues that are ordered by key.
+    """
+
+    @staticmethod
+    def CheckBoundary(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.QueueBoundaryService/CheckBoundary',
+            logcluster_dot_internal_dot_v1_dot_queues__pb2.CheckBoundaryRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_queues__pb2.CheckBoundaryResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)

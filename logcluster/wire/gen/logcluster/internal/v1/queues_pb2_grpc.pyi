@@ -96,3 +96,34 @@ class QueueStateServiceServicer(metaclass=_abc_1.ABCMeta):
         """Returns a queue's progress without taking the queue over."""
 
 def add_QueueStateServiceServicer_to_server(servicer: QueueStateServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
+
+class QueueBoundaryServiceStub:
+    """Requests between the leaders of a topic's partitions, for queues that are ordered by key."""
+
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> QueueBoundaryServiceAsyncStub: ...
+    CheckBoundary: _grpc.UnaryUnaryMultiCallable[_queues_pb2.CheckBoundaryRequest, _queues_pb2.CheckBoundaryResponse]
+    """Checks whether a queue has finished the records from before partitions were added."""
+
+@_typing.type_check_only
+class QueueBoundaryServiceAsyncStub(QueueBoundaryServiceStub):
+    """Requests between the leaders of a topic's partitions, for queues that are ordered by key."""
+
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    CheckBoundary: _aio.UnaryUnaryMultiCallable[_queues_pb2.CheckBoundaryRequest, _queues_pb2.CheckBoundaryResponse]  # type: ignore[assignment]
+    """Checks whether a queue has finished the records from before partitions were added."""
+
+class QueueBoundaryServiceServicer(metaclass=_abc_1.ABCMeta):
+    """Requests between the leaders of a topic's partitions, for queues that are ordered by key."""
+
+    @_abc_1.abstractmethod
+    def CheckBoundary(
+        self,
+        request: _queues_pb2.CheckBoundaryRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_queues_pb2.CheckBoundaryResponse, _abc.Awaitable[_queues_pb2.CheckBoundaryResponse]]:
+        """Checks whether a queue has finished the records from before partitions were added."""
+
+def add_QueueBoundaryServiceServicer_to_server(servicer: QueueBoundaryServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
