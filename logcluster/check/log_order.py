@@ -138,10 +138,11 @@ def _neighbours(key_index: KeyIndex) -> Iterator[tuple[Write, Write, int, int]]:
     """Consecutive acknowledged sends of each process that the producer had to keep in order, with their offsets.
 
     Without idempotence or with weak acks order may break; after `info` a producer may start over as another one.
+    Records that moved to an added partition may come from several others, which had no common order.
     """
     latest: dict[str, tuple[Write, int]] = {}
     for write in key_index.writes:
-        if write.outcome != "ok" or not write.is_idempotent:
+        if write.outcome != "ok" or not write.is_idempotent or write.invoke.meta.get("moved"):
             continue
         offset = write.offset if write.offset is not None else key_index.offset_of.get(write.value)
         if offset is None or write.value in key_index.duplicates:

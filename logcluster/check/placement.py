@@ -1,4 +1,7 @@
-"""Sends whose partition the broker chooses. A history names it `TOPIC-?` for as long as the client does not know it."""
+"""Sends whose partition the broker chooses. A history names it `TOPIC-?` for as long as the client does not know it.
+
+A send with `by_key` names the partition of its key, but may move to another one if partitions are added meanwhile.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,14 @@ UNKNOWN_PARTITION: Final = "-?"
 
 def with_partitions(events: Sequence[Event]) -> Sequence[Event]:
     """Give each such send the first partition of its topic in which its value was confirmed or read."""
-    unplaced = {event.index for event in events if _is_send(event) and event.value[0].endswith(UNKNOWN_PARTITION)}
+    sends = [event for event in events if _is_send(event)]
+    by_key = {(event.value[0], event.value[2]) for event in sends if event.meta.get("by_key")}
+    unplaced = {
+        event.index
+        for event in sends
+        if event.value[0].endswith(UNKNOWN_PARTITION)
+        or (event.type != "ok" and (event.value[0], event.value[2]) in by_key)
+    }
     if not unplaced:
         return events
     keys: dict[tuple[str, str], str] = {}
@@ -27,7 +37,9 @@ def with_partitions(events: Sequence[Event]) -> Sequence[Event]:
 
     def placed(event: Event) -> Event:
         key, offset, value = event.value
-        return replace(event, value=[keys.get((key, value), key), offset, value])
+        found = keys.get((_unknown(key), value), key)
+        has_moved = found != key and (key, value) in by_key
+        return replace(event, value=[found, offset, value], meta=event.meta | ({"moved": True} if has_moved else {}))
 
     return [placed(event) if event.index in unplaced else event for event in events]
 

@@ -45,6 +45,8 @@ def send_nowait(
         voice.failed(voice.invoke("send", [key_of(topic, partition or 0), None, record.value], **meta), error)
         return None
     key = key_of(topic, future._batch.partition if partition is None else partition)
+    if partition is None and record.key is not None:
+        meta["by_key"] = True
     return voice.invoke("send", [key, None, record.value], is_flushed=False, **meta), future
 
 

@@ -26,3 +26,12 @@ def test_an_unconfirmed_record_may_be_in_one_partition_of_its_topic() -> None:
 
 def test_a_refused_record_may_be_in_no_partition() -> None:
     assert HandMade().send("a", None, key="t-?", outcome="fail").poll((0, "a")).names() == ["G1a"]
+
+
+def test_only_a_record_that_its_key_has_placed_may_move() -> None:
+    def moved(**meta: bool) -> HandMade:
+        made = HandMade()
+        return made.end(made.invoke("p", "send", ["t-1", None, "a"], **meta), "ok", ["t-0", 0, "a"]).drain((0, "a"))
+
+    assert moved(by_key=True).names() == []
+    assert "phantom" in moved().names()
