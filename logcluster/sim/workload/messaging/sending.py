@@ -48,14 +48,21 @@ class SendingActor(MessagingActor):
             record.timestamp_ms = now_ms
         if self.happens(0.02):
             record.value = rng.randbytes(2 * BATCH_BYTES_MAX)
-        book.sequences[value] = sender, self._number
+        book.sequences[value] = (sender, key) if self._may_move(value) else sender, self._number
         self.ledger.sent[value] = SentRecord(key, record.timestamp_ms or None, (("id", value.encode()),))
         return value, record
+
+    def _may_move(self, value: str) -> bool:
+        """Whether added partitions move its key. It then keeps only the order of that key."""
+        return len(self.book.partitions.get(value, ())) > 1
 
     async def _send(self, sender: Sender, records: dict[str, pb.OutgoingRecord]) -> bool:
         # A delayed record has a voice of its own, because later records overtake it.
         voices = {value: self.voice() if one.deliver_at_ms else self._voice for value, one in records.items()}
-        sends = {value: voices[value].invoke("send", [EVENTS + UNKNOWN_PARTITION, None, value]) for value in records}
+        sends = {
+            value: voices[value].invoke("send", [EVENTS + UNKNOWN_PARTITION, None, value], moved=self._may_move(value))
+            for value in records
+        }
         results = await sender.send(list(records.values()))
         for (value, record), result in zip(records.items(), results, strict=True):
             if isinstance(result, LogClusterError):
