@@ -234,3 +234,20 @@ def test_producers_that_write_throughout_the_change_keep_the_order(seed):
         await check_order(client, values)
 
     backups.play(script, seed=seed, brokers=3)
+
+
+def test_a_worker_keeps_its_records_through_the_change():
+    async def script(_world, client):
+        await client.admin.create_topic("t", partitions=2)
+        async with client.queue("t", group="bank") as queue, client.producer() as producer:
+            await send(producer, b"open")
+            held = []
+            while len(held) < len(KEYS):
+                held += await queue.read(100, timeout_ms=1_000)
+            await client.admin.create_partitions("t", 3)
+            async with client.queue("t", group="bank") as other:
+                assert not await other.read(100, timeout_ms=5_000)
+                await queue.ack(held)
+                assert not await queue.read(100, timeout_ms=2_000)
+
+    backups.play(script, brokers=3)
