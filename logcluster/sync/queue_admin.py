@@ -193,10 +193,9 @@ class BlockingQueueAdmin(Blocking, of=_QueueAdmin):
             group: The group name.
             topic: The topic name.
             partition: The partition number.
-            offset: The first offset to deliver. One before the log's start selects the start.
+            offset: The first offset to deliver. One outside the log selects the log's start or end.
 
         Raises:
-            OffsetOutOfRange: The offset is beyond the end of the log.
             QueueNotFound: The group has no queue on this topic.
             NonEmptyGroup: The queue has workers.
             CoordinatorNotAvailable: The partition's coordinator is offline.

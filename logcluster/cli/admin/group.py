@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.admin.absence import AllowPartialOption, explaining_offline, naming_other_kind, note_hidden
-from logcluster.cli.admin.group_reset import plain_offset, reset_point, reset_topics
+from logcluster.cli.admin.group_reset import check_reset_offset, plain_offset, reset_point, reset_topics
 from logcluster.cli.admin.group_text import (
     CHANGE_COLUMNS,
     GROUP_COLUMNS,
@@ -51,7 +51,7 @@ from logcluster.cli.positions import say_local_day
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import wait_ms
 from logcluster.client.admin.lag import total_lag
-from logcluster.model.errors import OffsetOutOfRange, RequestTimedOut
+from logcluster.model.errors import RequestTimedOut
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
@@ -225,8 +225,8 @@ async def reset(
     """Reset a group's committed offsets.
 
     The group must have no members. By default, all partitions with a committed offset are reset; --topic also includes
-    partitions without one. An offset beyond the end, or a time in the future, is refused if it would skip records.
-    Other positions outside a log are replaced by the nearest valid offset. On a terminal, asks for confirmation.
+    partitions without one. A position outside a partition's log is replaced by the nearest valid offset. On a terminal,
+    asks for confirmation.
     """
     from logcluster.client.records import Timestamp
 
@@ -239,15 +239,13 @@ async def reset(
     try:
         async with client_within(settings) as client, naming_other_kind(client, group):
             # A lookup by time may wait for the object store. Doing it first shows that nothing was changed.
-            if is_asking or dry_run or isinstance(point, Timestamp):
+            if is_asking or dry_run or offset is not None or isinstance(point, Timestamp):
                 changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=True)
+                if offset is not None:
+                    check_reset_offset(offset, changes)
             if not (is_asking or dry_run):
                 is_sent = True
                 changes = await client.admin.groups.reset(group, to=point, topics=chosen, dry_run=False)
-    except OffsetOutOfRange as error:
-        if offset is not None and offset.looks_like_a_time:
-            raise OffsetOutOfRange(error.message, hint=offset.hint) from error
-        raise
     except RequestTimedOut as error:
         if is_sent:
             raise

@@ -7,14 +7,17 @@ records.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 import typer
 
+from logcluster.cli.output import note
 from logcluster.cli.positions import Position, PositionKind, position
+from logcluster.model.errors import OffsetOutOfRange
 
 if TYPE_CHECKING:
-    from logcluster.client.admin.group_descriptions import ResetPoint
+    from logcluster.client.admin.group_descriptions import OffsetChange, ResetPoint
 
 _SHIFT: Final = re.compile(r"[+-]\d+")
 _TOPIC: Final = re.compile(r"([^:\s]+)(?::(\d+(?:,\d+)*))?")
@@ -41,6 +44,24 @@ def plain_offset(text: str) -> Position | None:
     """The position, when it is an offset that the user typed as a number."""
     word = text.strip()
     return position(word, now_ms=0) if word.isascii() and word.isdigit() else None
+
+
+def check_reset_offset(wanted: Position, changes: Sequence[OffsetChange]) -> None:
+    """Warn about an offset that no partition has reached: the group then skips to the end of all of them.
+
+    Raises:
+        OffsetOutOfRange: it also looks like a time without its @.
+    """
+    if not changes or not all(change.is_clamped and change.after < wanted.value for change in changes):
+        return
+    furthest = max(changes, key=lambda change: change.after)
+    problem = (
+        f"offset {wanted.typed} is beyond the end of every partition (the highest end offset is {furthest.after}, in "
+        f"{furthest.topic}-{furthest.partition})"
+    )
+    if wanted.looks_like_a_time:
+        raise OffsetOutOfRange(f"{problem}; nothing was changed", hint=wanted.hint)
+    note(f"warning: {problem}; the end of each partition is used instead")
 
 
 def reset_topics(texts: list[str] | None) -> dict[str, list[int] | None] | None:

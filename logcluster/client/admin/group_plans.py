@@ -75,7 +75,7 @@ async def plan_reset(
     Raises:
         UnknownTopicOrPartition: something that was named does not exist.
         LeaderNotAvailable: a partition has no leader that could say where its log begins and ends.
-        InvalidRequest, OffsetOutOfRange: as `reset_change`.
+        InvalidRequest: a shift of a partition without a committed offset.
     """
     known = await existing_topics(context, (offset.topic for offset in offsets) if wanted is None else wanted)
     committed = offsets_by_partition(offsets, known)
@@ -91,7 +91,7 @@ async def plan_reset(
                 partition=name.partition,
             )
         before = committed[name].offset if name in committed else None
-        change = reset_change(name, point, before, times.get(name), ranges[name], now_ms=context.clock.now_ms())
+        change = reset_change(name, point, before, times.get(name), ranges[name])
         changes.append(replace(change, topic_id=known[name.topic].topic_id))
     return changes
 

@@ -13,13 +13,12 @@ from logcluster.client.admin.group_descriptions import LastRecords, OffsetChange
 from logcluster.client.admin.log_positions import LogRange
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.client.records import Timestamp, normalize_point
-from logcluster.model.errors import InvalidRequest, OffsetOutOfRange, UnknownTopicOrPartition
+from logcluster.model.errors import InvalidRequest, UnknownTopicOrPartition
 from logcluster.model.ids import TopicPartition
 
 ResetTopics = Sequence[str] | Mapping[str, Sequence[int] | None]
 """Names, each for all partitions of its topic; or partitions by topic, None for all."""
 _SHIFT = re.compile(r"[+-]\d+")
-_CLOCK_ERROR_MS = 60_000
 _LAST = re.compile(r"end-(\d+)")
 
 
@@ -96,7 +95,7 @@ def chosen_partitions(
 
 
 def reset_change(
-    name: TopicPartition, point: ResetPoint, before: int | None, found: int | None, log: LogRange, *, now_ms: int
+    name: TopicPartition, point: ResetPoint, before: int | None, found: int | None, log: LogRange
 ) -> OffsetChange:
     """What becomes of one partition.
 
@@ -107,9 +106,7 @@ def reset_change(
 
     Raises:
         InvalidRequest: a shift of a partition without a committed offset.
-        OffsetOutOfRange: the log has not reached the offset or time, and its end would skip unread records.
     """
-    has_unread = max(before or 0, log.start) < log.end
     if isinstance(point, Shift):
         if before is None:
             raise InvalidRequest(
@@ -121,20 +118,10 @@ def reset_change(
         asked = before + point
     elif isinstance(point, Timestamp):
         asked = log.end if found is None else found
-        if has_unread and asked >= log.end and point > now_ms + _CLOCK_ERROR_MS:
-            raise OffsetOutOfRange(
-                f"the time is in the future, so all unread records of {name} would be skipped; nothing was changed",
-                hint="check the date and the time zone; to skip all records, reset to `end`",
-            )
     elif isinstance(point, LastRecords):
         asked = max(log.start, log.end - point)
     elif isinstance(point, int):
         asked = point
-        if has_unread and asked > log.end:
-            raise OffsetOutOfRange(
-                f"offset {asked} is beyond the end of {name} ({log.end}); nothing was changed",
-                hint="select only the partitions that have this offset; to skip all records, reset to `end`",
-            )
     else:
         asked = log.start if point == "earliest" else log.end
     after = int(min(max(asked, log.start), log.end))

@@ -251,7 +251,7 @@ class GroupAdmin:
             group: The group name.
             to: `"beginning"`, `"end"`, an offset, a `datetime`, a `Timestamp`, a `Shift` (also written as `"+10"` or
                 `"-10"`) or `LastRecords`. A time selects the first record at or after it, or the end if there is none.
-                An offset before the log's start, or a shift beyond either end, selects the nearest valid offset.
+                A target outside the log is moved to the nearest valid offset.
             topics: Topic names, or a mapping from topic name to partition numbers. Defaults to all partitions with a
                 committed offset. If topics are given, a group that does not exist is created.
             dry_run: Return the changes without applying them.
@@ -267,8 +267,6 @@ class GroupAdmin:
             UnknownTopicOrPartition: A topic or partition does not exist.
             LeaderNotAvailable: A partition has no leader. Nothing was changed.
             InvalidRequest: The target is invalid, or a partition has no committed offset to shift.
-            OffsetOutOfRange: The offset is beyond the end of a partition with unread records, or the time is in the
-                future. Nothing was changed.
 
         Cancellation:
             The offsets may or may not have been set.

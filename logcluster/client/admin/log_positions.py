@@ -83,14 +83,6 @@ async def log_ranges(context: Context, partitions: Collection[TopicPartition]) -
     }
 
 
-async def end_offset(context: Context, name: TopicPartition) -> int:
-    """The end of one log. Waits for its leader."""
-    await context.metadata.topic(name.topic)
-    queries: dict[TopicPartition, Query] = {name: "latest"}
-    found = await retry_lookup(lambda left_ms: look_up_offsets(queries, context=context, timeout_ms=left_ms), context)
-    return found[name]
-
-
 async def ask_leaders(context: Context, queries: Mapping[TopicPartition, Query]) -> dict[TopicPartition, int]:
     """Offsets by position or time, of the partitions that have a leader.
 

@@ -15,7 +15,6 @@ from typing import Any, Final, NamedTuple
 
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.listings import ask_every_broker, ask_every_coordinator, retry_rule
-from logcluster.client.admin.log_positions import end_offset
 from logcluster.client.admin.queue_descriptions import (
     DECISIONS,
     Decision,
@@ -45,7 +44,6 @@ from logcluster.model.errors import (
     InvalidRequest,
     LeaderNotAvailable,
     LogClusterError,
-    OffsetOutOfRange,
     QueueNotFound,
     RequestTimedOut,
     TopicAuthorizationFailed,
@@ -442,10 +440,9 @@ class QueueAdmin:
             group: The group name.
             topic: The topic name.
             partition: The partition number.
-            offset: The first offset to deliver. One before the log's start selects the start.
+            offset: The first offset to deliver. One outside the log selects the log's start or end.
 
         Raises:
-            OffsetOutOfRange: The offset is beyond the end of the log.
             QueueNotFound: The group has no queue on this topic.
             NonEmptyGroup: The queue has workers.
             CoordinatorNotAvailable: The partition's coordinator is offline.
@@ -455,13 +452,6 @@ class QueueAdmin:
             The queue may or may not have been reset.
         """
         await self._of(group, [topic], allow_partial=True)
-        name = TopicPartition(topic, partition)
-        # The leader would use the end instead, as Kafka's share groups expect, and so discard every waiting record.
-        if offset > 0 and offset > (end := await end_offset(self._context, name)):
-            raise OffsetOutOfRange(
-                f"offset {offset} is beyond the end of {name} ({end}); nothing was changed",
-                hint="to discard all waiting records, purge the queue",
-            )
         request = pb.ResetQueueRequest(group=group, topic=topic, partition=partition, start_offset=offset)
         with Doubt("the queue was reset", hint=f"see `logcluster queue describe {shlex.quote(group)}`") as doubt:
             await self._ask_leader(topic, partition, lambda queues: queues.ResetQueue, request, on_failure=doubt.note)

@@ -158,8 +158,7 @@ async def test_each_target_of_a_reset_and_its_mistakes(client, console):
         for query, status, text in [
             ("reset?to=beginning", 200, "reads 10 records again"),
             ("reset?to=end&partitions=1", 200, "skips 4 records"),
-            ("reset?to=offset&offset=99", 400, "is beyond the end"),
-            ("reset?to=shift&shift=99", 200, "Nearest valid offset"),
+            ("reset?to=offset&offset=99", 200, "Nearest valid offset"),
             ("reset?to=shift&shift=-1", 200, "reads 2 records again"),
             ("reset?to=shift&shift=0", 200, "Nothing would change"),
             ("reset?to=time&time=soon", 400, "Time must be a time after 1970"),

@@ -509,13 +509,46 @@ def test_place_of_a_reset(text: str, kind: type, expected: object) -> None:
 
 @pytest.mark.parametrize("flag", ["--yes", "--dry-run"])
 def test_offset_beyond_the_end_that_looks_like_a_time_is_refused(groups: FakeGroups, flag: str) -> None:
-    groups.answers["reset"] = [errors.OffsetOutOfRange("offset 1700000000 is beyond the end of orders-0 (100)")]
+    groups.answers["reset"] = [[change(0, 40, 100, is_clamped=True), change(1, None, 7, is_clamped=True)]]
 
     shown = run("reset", "billing", "--to", "1700000000", flag)
 
     assert shown.exit_code == 1
-    assert "offset 1700000000 is beyond the end of orders-0" in shown.stderr
+    assert [options["dry_run"] for _, _, options in groups.calls] == [True], "nothing was changed"
+    assert (
+        "offset 1700000000 is beyond the end of every partition (the highest end offset is 100, in orders-0)"
+        in shown.stderr
+    )
     assert "did you mean `@1700000000` (2023-11-14T22:13:20Z)?" in shown.stderr
+
+
+def test_offset_a_little_beyond_the_end_sets_the_end_with_a_warning(groups: FakeGroups) -> None:
+    changes = [change(0, 40, 100, is_clamped=True), change(1, None, 7, is_clamped=True)]
+    groups.answers["reset"] = [changes, changes]
+
+    shown = run("reset", "billing", "--to", "105", "--yes")
+
+    assert shown.exit_code == 0
+    assert [options["dry_run"] for _, _, options in groups.calls] == [True, False]
+    assert "warning: offset 105 is beyond the end of every partition" in shown.stderr
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [change(0, 40, 80), change(1, None, 7, is_clamped=True)],  # one partition has it
+        [change(0, 40, 90, is_clamped=True)],  # deleted already: the log begins behind it
+        [],
+    ],
+    ids=["one-has-it", "before-the-beginning", "no-partition"],
+)
+def test_offset_outside_of_some_logs_leads_to_the_nearest(groups: FakeGroups, changes: list[OffsetChange]) -> None:
+    groups.answers["reset"] = [changes, changes]
+
+    shown = run("reset", "billing", "--to", "80", "--yes")
+
+    assert shown.exit_code == 0
+    assert [options["dry_run"] for _, _, options in groups.calls] == [True, False]
 
 
 def test_topics_of_a_reset_are_drawn_together() -> None:

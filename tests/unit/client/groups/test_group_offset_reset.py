@@ -21,8 +21,7 @@ from logcluster.model import errors
         ("beginning", {0: 2, 1: 0}),
         ("end", {0: 30, 1: 10}),
         (5, {0: 5, 1: 5}),
-        (10, {0: 10, 1: 10}),
-        ("+9", {0: 17, 1: 10}),
+        (20, {0: 20, 1: 10}),
         (0, {0: 2, 1: 0}),
         (Shift(-3), {0: 5, 1: 1}),
         ("+4", {0: 12, 1: 8}),
@@ -53,31 +52,14 @@ async def test_reset_leads_to_the_place_or_the_nearest_one_in_the_log(to: Any, e
 async def test_reset_says_which_places_lie_outside_of_the_log() -> None:
     cluster = cluster_with_records(30, 10)
     cluster.add_group("g")
-    cluster.commit("g", "t", 1, 10)
 
     async with cluster.client() as client:
         changes = await client.admin.groups.reset("g", to=20, topics=["t"])
 
     assert [(change.partition, change.before, change.after, change.is_clamped) for change in changes] == [
         (0, None, 20, False),
-        (1, 10, 10, True),
+        (1, None, 10, True),
     ]
-
-
-@pytest.mark.parametrize("to", [31, 20, datetime(2200, 1, 1, tzinfo=UTC)])
-@pytest.mark.parametrize("before", [{0: 8}, {0: 8, 1: 4}])
-async def test_reset_to_a_place_that_does_not_exist_yet_skips_nothing(to: Any, before: dict[int, int]) -> None:
-    cluster = cluster_with_records(30, 10)
-    cluster.add_group("g")
-    for partition, offset in before.items():
-        cluster.commit("g", "t", partition, offset)
-
-    async with cluster.client() as client:
-        for reset in (client.admin.groups.reset, client.admin.groups.plan_reset):
-            with pytest.raises(errors.OffsetOutOfRange, match="nothing was changed"):
-                await reset("g", to=to, topics=["t"])
-
-    assert committed(cluster) == before
 
 
 async def test_reset_of_named_partitions_leaves_the_others_and_may_make_the_group() -> None:

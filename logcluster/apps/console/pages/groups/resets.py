@@ -22,7 +22,6 @@ from logcluster.apps.console.pages.groups.reset_forms import (
 from logcluster.apps.console.pages.messages.record import require_record
 from logcluster.apps.console.paging import page_of
 from logcluster.apps.console.routing import Routes
-from logcluster.model.errors import OffsetOutOfRange
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.overview.group_names import member_name
 from logcluster.overview.lag_evidence import Place
@@ -97,18 +96,14 @@ async def _plan_reset(ctx: Context, facts: GroupFacts) -> list[OffsetChange]:
 
 async def _plan_skip(ctx: Context, group: str, place: Place) -> list[OffsetChange]:
     await _check_rights(ctx, group, [place.topic])
-    missing = InvalidInput(f"{place.topic}-{place.partition} has no offset {place.offset}", status=404)
-    try:
-        (change,) = await ctx.client.admin.groups.plan_reset(
-            group, to=place.offset + 1, topics={place.topic: [place.partition]}
-        )
-    except OffsetOutOfRange as error:
-        raise missing from error
+    (change,) = await ctx.client.admin.groups.plan_reset(
+        group, to=place.offset + 1, topics={place.topic: [place.partition]}
+    )
     if change.before is not None and change.before > place.offset:
         message = f"the group is already past this record, at offset {change.before}, so there is nothing to skip"
         raise InvalidInput(message, status=409)
     if change.is_clamped:
-        raise missing
+        raise InvalidInput(f"{place.topic}-{place.partition} has no offset {place.offset}", status=404)
     return [change]
 
 
