@@ -104,8 +104,8 @@ async def restore_backup(  # noqa: PLR0913
         rights_only: Restore only users, ACLs and quotas, which are the last step of a whole restore.
         rewind: With `until_ms`, move every group back to where it was in the newest backup before that time, or else
             to the start of the log.
-        allow_loss: Only warn if the backup is incomplete, or if dead letters, recurring schedules, AMQP or SQS
-            definitions, or records from before `until_ms` cannot be restored.
+        allow_loss: Only warn if the backup is incomplete, or if dead letters, recurring schedules, or AMQP or SQS
+            definitions cannot be restored.
         dry_run: Check the cluster and the files, and write nothing. The result has no size and no counts, and lacks
             the warnings about expiry and conflicting definitions.
         endpoint: The URL of an S3 service other than Amazon's. Defaults to `AWS_ENDPOINT_URL`.
@@ -399,10 +399,8 @@ class _Restore:
         if shortened:
             names = listed([f"{name}-{index}" for name, index in sorted(shortened)])
             self._warnings.append(
-                Omission(
-                    f"records from before the time limit are missing from {names}: a partition ends before its first "
-                    "batch that has a later record; to get them, restore up to a later time"
-                )
+                f"records from before the time limit are missing from {names}: a partition ends before its first "
+                "batch that has a later record; to get them, restore up to a later time"
             )
         problems = await Verifier(self._archive, meter).problems_of(self._manifest._replace(topics=sources))
         if problems:

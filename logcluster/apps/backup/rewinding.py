@@ -15,7 +15,6 @@ from logcluster.apps.backup.archive import Archive
 from logcluster.apps.backup.expiry import listed
 from logcluster.apps.backup.late_records import LateRecords
 from logcluster.apps.backup.manifest import Manifest
-from logcluster.apps.backup.omissions import Omission
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.backlogs import read_backlogs
 from logcluster.apps.backup.state.sections import encode_pairs, read_records
@@ -83,8 +82,6 @@ class Rewind:
             f"includes any that were sent with a delay{since} and before that time; to read them, {copy}": [
                 f"{name} ({records.other_count})" for name, records in counted if records.other_count
             ],
-        }
-        omissions = {
             "records that may have been needed at the requested time were deleted before the backup: {}"
             + (f"; `--backup {baseline_id}` has those that existed when it was taken" if baseline_id else ""): sorted(
                 self._deleted(targets, late, names)
@@ -93,7 +90,6 @@ class Rewind:
             f"to read their records, {copy}": await self._plan_prepared() if names is None else [],
         }
         warnings = [text.format(listed(items)) for text, items in reports.items() if items]
-        warnings += [Omission(text.format(listed(items))) for text, items in omissions.items() if items]
         if delayed_count or self._undecided:
             warnings.append(
                 f"{delayed_count} delayed records and {len(self._undecided)} prepared transactions are pending again "

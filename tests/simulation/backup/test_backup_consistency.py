@@ -89,9 +89,7 @@ def restore_and_check(taken, *, brokers, has_faults=False, until_ms=None):
             faults = world.process("faults")
             if has_faults:
                 faults.spawn(crash_at_first_import(world), name="faults")
-            await restore_backup(
-                client, taken.store, backup_id=taken.backup_id, until_ms=until_ms, allow_loss=until_ms is not None
-            )
+            await restore_backup(client, taken.store, backup_id=taken.backup_id, until_ms=until_ms)
             await check_transactions(client, taken, is_complete=until_ms is None)
             if until_ms is None:
                 await check_continuation(world, client, taken)

@@ -520,9 +520,7 @@ def test_a_time_limit_names_the_partitions_that_lose_earlier_records(tmp_path):
                         *(producer.send("a", b"x", partition=partition, timestamp_ms=until_ms + ms) for ms in batch)
                     )
         await create_backup(client, folder(tmp_path))
-        with pytest.raises(errors.BackupRefused, match="missing from b-0, b-1:"):
-            await restore_backup(client, folder(tmp_path), topics={"a": "b"}, until_ms=until_ms)
-        result = await restore_backup(client, folder(tmp_path), topics={"a": "b"}, until_ms=until_ms, allow_loss=True)
+        result = await restore_backup(client, folder(tmp_path), topics={"a": "b"}, until_ms=until_ms)
         assert await client.admin.list_offsets("b", "latest") == [0, 0, 2, 1]
         return result.warnings
 

@@ -1,6 +1,5 @@
 """A restore to a point in time keeps the earlier messages that have moved since, or names what it cannot keep."""
 
-from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -10,11 +9,8 @@ from support.sim.cloud_queues import CloudCluster
 
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.apps.backup.expiry import RestoredAges
-from logcluster.model.errors import BackupRefused, RequestTimedOut
+from logcluster.model.errors import RequestTimedOut
 from logcluster.model.routing.entries import NamedQueue
-
-# The scene has records that were deleted, and a transaction that was committed, after the time limit.
-restore_with_loss = partial(restore_backup, allow_loss=True)
 
 
 async def take(client, topic, group=None, *, rejects=False):
@@ -81,7 +77,7 @@ def scene():
 @pytest.mark.parametrize(("store", "expected"), [("both", [b"early"]), ("single", [b"old", b"early"])])
 def test_a_queue_delivers_again_what_it_would_delete_as_finished(scene, store, expected):
     async def target(_world, client):
-        await restore_with_loss(client, getattr(scene, store), until_ms=scene.until_ms)
+        await restore_backup(client, getattr(scene, store), until_ms=scene.until_ms)
         assert await take(client, "amqp.work") == expected
         assert await take(client, "amqp.idle") == []
 
@@ -100,7 +96,7 @@ def test_a_rewound_sqs_queue_keeps_the_messages_that_were_leased_in_the_earlier_
             assert len(await cluster.drain("mail")) == 3
             await create_backup(client, store)
             await client.admin.delete_topic("sqs.mail")
-            await restore_with_loss(client, store, topics=["sqs.mail"], until_ms=until_ms)
+            await restore_backup(client, store, topics=["sqs.mail"], until_ms=until_ms)
             assert sorted(await cluster.drain("mail")) == [0, 1, 2]
 
     CloudCluster(brokers=1).run(script)
@@ -114,8 +110,8 @@ def test_later_dead_letters_of_earlier_messages_are_restored_once(scene, monkeyp
         with monkeypatch.context() as patch:
             patch.setattr(RestoredAges, "apply", interrupted)
             with pytest.raises(RequestTimedOut):
-                await restore_with_loss(client, scene.single, until_ms=scene.until_ms)
-        await restore_with_loss(client, scene.single, until_ms=scene.until_ms)
+                await restore_backup(client, scene.single, until_ms=scene.until_ms)
+        await restore_backup(client, scene.single, until_ms=scene.until_ms)
         assert await values_of(client, "dlq.workers") == [b"early"]
         assert await take(client, "amqp.dead") == [b"early"]
 
@@ -124,7 +120,7 @@ def test_later_dead_letters_of_earlier_messages_are_restored_once(scene, monkeyp
 
 def test_delayed_records_and_prepared_transactions_come_from_the_earlier_backup(scene):
     async def target(world, client):
-        result = await restore_with_loss(client, scene.both, until_ms=scene.until_ms)
+        result = await restore_backup(client, scene.both, until_ms=scene.until_ms)
         assert (result.counts["schedules"], result.counts["prepared_transactions"]) == (1, 1)
         await client.resume(scene.tokens[0]).commit()
         assert b"saved" in await values_of(client, "paid")
@@ -137,7 +133,7 @@ def test_delayed_records_and_prepared_transactions_come_from_the_earlier_backup(
 @pytest.mark.parametrize(("store", "rewind", "offset"), [("both", False, 2), ("both", True, 1), ("single", True, 0)])
 def test_groups_whose_records_stay_in_the_log_are_rewound_on_request(scene, store, rewind, offset):
     async def target(_world, client):
-        result = await restore_with_loss(client, getattr(scene, store), until_ms=scene.until_ms, rewind=rewind)
+        result = await restore_backup(client, getattr(scene, store), until_ms=scene.until_ms, rewind=rewind)
         assert (await client.admin.groups.offsets("readers"))["events", 0].offset == offset
         assert await take(client, "jobs", "workers") == ([b"early"] if rewind else [])
         assert any("'readers', 'workers'" in one and "`--rewind`" in one for one in result.warnings) != rewind
@@ -147,16 +143,14 @@ def test_groups_whose_records_stay_in_the_log_are_rewound_on_request(scene, stor
 
 def test_a_dry_run_names_what_cannot_be_restored(scene):
     async def target(_world, client):
-        with pytest.raises(BackupRefused, match=r"deleted before the backup.*committed after it are missing"):
-            await restore_backup(client, scene.both, until_ms=scene.until_ms)
-        planned = await restore_with_loss(client, scene.both, until_ms=scene.until_ms, dry_run=True)
+        planned = await restore_backup(client, scene.both, until_ms=scene.until_ms, dry_run=True)
         assert await client.admin.list_topics() == {}
         text = "\n".join(planned.warnings)
         assert "amqp.retry-0 (offsets 0 to 0), dropped (the topic);" in text
         assert f"--backup {scene.earlier_id}" in text
         assert "delayed-0 (1)" in text
         assert [str(token) in text for token in scene.tokens] == [False, True]
-        result = await restore_with_loss(client, scene.both, until_ms=scene.until_ms)
+        result = await restore_backup(client, scene.both, until_ms=scene.until_ms)
         assert (result.warnings, result.topics) == (planned.warnings, planned.topics)
 
     play(target)
@@ -170,7 +164,7 @@ def test_a_damaged_earlier_backup_is_not_needed(scene, monkeypatch):
 
     async def target(_world, client):
         monkeypatch.setattr(scene.both, "get", without_earlier)
-        assert "damaged" in str((await restore_with_loss(client, scene.both, until_ms=scene.until_ms)).warnings)
+        assert "damaged" in str((await restore_backup(client, scene.both, until_ms=scene.until_ms)).warnings)
         assert await take(client, "amqp.work") == [b"old", b"early"]
 
     play(target)
@@ -192,11 +186,11 @@ def test_a_restore_parks_the_unacknowledged_messages_that_overfill_a_queue():
             await create_backup(client, store)
 
     async def target(_world, client):
-        await restore_with_loss(client, store)
+        await restore_backup(client, store)
         assert await take(client, "amqp.short") == [b"ready"]
         assert [letter.record.value async for letter in client.dead_letters.read("amqp.short")] == [b"held"]
         assert [one.group for one in await client.dead_letters.groups()] == ["amqp.short"]
-        await restore_with_loss(client, store, topics={"amqp.short": "saved"})
+        await restore_backup(client, store, topics={"amqp.short": "saved"})
         assert await values_of(client, "saved") == [b"held", b"ready"]
 
     play(source)
