@@ -39,6 +39,7 @@ class EncodedTopics:
             internal=is_internal(topic.name),
             read_only=bool(standby_source_of(topic)),
             tiered=may_have_objects(topic),
+            compacted=settings.is_compacted,
             compression="" if settings.compression_type == "producer" else settings.compression_type,
             max_message_bytes=settings.max_message_bytes,
             partitioner=topic.config.get("partitioner", ""),

@@ -201,7 +201,7 @@ class DeadLetters:
                 original must still be in the log. After an interruption, up to 500 records may be delivered twice.
             to: An existing topic to write to instead of the original one. Cannot be combined with `only_group`.
             allow_loss: Also write to compacted topics, where a copy replaces any newer value of its key. By default,
-                such dead letters are left, as are those with a key if the caller may not read the topic's settings.
+                such dead letters are left.
             rate: The maximum number of dead letters per second. By default, there is no limit.
             dry_run: Only count the dead letters, and list the other groups that would receive them.
             on_progress: A function that receives the receipt so far after each transaction.

@@ -131,6 +131,7 @@ def _topic_facts(topic: metadata_pb2.Topic) -> TopicFacts:
         is_internal=topic.internal,
         is_read_only=topic.read_only,
         is_tiered=topic.tiered,
+        is_compacted=topic.compacted,
         partitions=tuple(_partition_facts(partition) for partition in partitions),
     )
 

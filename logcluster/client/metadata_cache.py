@@ -130,6 +130,8 @@ class TopicFacts:
     """Whether the topic belongs to a standby, and refuses writes until that is promoted."""
     is_tiered: bool = False
     """Whether the topic uses tiered storage, or has used it."""
+    is_compacted: bool = False
+    """Whether a record replaces the earlier ones with its key."""
     partitions: tuple[PartitionFacts, ...] = ()
     """The partitions, ordered by number."""
 

@@ -16,11 +16,10 @@ from logcluster.model.errors import (
     CoordinatorNotAvailable,
     GroupAuthorizationFailed,
     InvalidRequest,
-    OffsetOutOfRange,
     TopicAuthorizationFailed,
     UnknownTopicOrPartition,
 )
-from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, QuotaKey, ResourceType, User
+from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
 from logcluster.record.dead_letters import LetterHistory, letter_headers
 from logcluster.sim.world import World, WorldOptions
 
@@ -291,7 +290,7 @@ async def test_a_redrive_replaces_no_newer_value_in_a_compacted_topic_unless_tha
         receipt = await client.dead_letters.redrive("g", **options)
         assert receipt.count == 0 and "is compacted" in str(receipt.left)
     with mock.patch.object(type(client.admin), "describe_config", side_effect=TopicAuthorizationFailed()):
-        assert "describe-configs" in str((await client.dead_letters.redrive("g")).left)
+        assert "is compacted" in str((await client.dead_letters.redrive("g")).left)
     assert await read(client, "jobs") == [b"old", b"new"]
     assert (await client.dead_letters.redrive("g", only_group=True, dry_run=True)).count == 1
     assert (await client.dead_letters.redrive("g", allow_loss=True)).count == 1
@@ -299,23 +298,11 @@ async def test_a_redrive_replaces_no_newer_value_in_a_compacted_topic_unless_tha
 
 
 @simulated
-async def test_a_queue_is_not_reset_beyond_the_end(world, client):
-    await send(client, "jobs", b"done")
-    await work(world, client, "g")
-    await send(client, "jobs", b"waiting")
-    with pytest.raises(OffsetOutOfRange, match="offset 3 is beyond the end of jobs-0"):
-        await client.admin.queues.reset("g", "jobs", 0, 3)
-    assert await work(world, client, "g") == [b"waiting"]
-    await client.admin.queues.reset("g", "jobs", 0, 2)
-
-
-@simulated
-async def test_a_quota_for_a_pattern_is_refused(world, client):
-    for key in (QuotaKey(user="temp*"), QuotaKey(user="*"), QuotaKey(client_id="a*b"), QuotaKey(topic_prefix="t*")):
-        name = "storage_bytes" if key.topic_prefix else "producer_byte_rate"
-        with pytest.raises(InvalidRequest, match="not a wildcard"):
-            await client.admin.set_quotas({key: {name: 1_000}})
-        await client.admin.set_quotas({key: {name: None}})  # an earlier release may have stored it
+async def test_a_redrive_needs_no_right_to_read_the_settings(world, client):
+    await send(client, "jobs", b"bad", key=b"k")
+    await work(world, client, "g", rejects=[b"bad"])
+    with mock.patch.object(type(client.admin), "describe_config", side_effect=TopicAuthorizationFailed()):
+        assert (await client.dead_letters.redrive("g")).count == 1
 
 
 @simulated

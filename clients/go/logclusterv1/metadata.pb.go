@@ -595,8 +595,10 @@ type Topic struct {
 	Partitioner string `protobuf:"bytes,9,opt,name=partitioner,proto3" json:"partitioner,omitempty"`
 	// The topic's `max.message.bytes`.
 	MaxMessageBytes int32 `protobuf:"varint,10,opt,name=max_message_bytes,json=maxMessageBytes,proto3" json:"max_message_bytes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The topic's `cleanup.policy` includes `compact`.
+	Compacted     bool `protobuf:"varint,11,opt,name=compacted,proto3" json:"compacted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Topic) Reset() {
@@ -697,6 +699,13 @@ func (x *Topic) GetMaxMessageBytes() int32 {
 		return x.MaxMessageBytes
 	}
 	return 0
+}
+
+func (x *Topic) GetCompacted() bool {
+	if x != nil {
+		return x.Compacted
+	}
+	return false
 }
 
 type Partition struct {
@@ -1443,7 +1452,7 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\tgrpc_port\x18\x02 \x01(\x05R\bgrpcPort\x12\x1b\n" +
 	"\tlane_port\x18\x03 \x01(\x05R\blanePort\x12\x1d\n" +
 	"\n" +
-	"kafka_port\x18\x04 \x01(\x05R\tkafkaPort\"\xe3\x02\n" +
+	"kafka_port\x18\x04 \x01(\x05R\tkafkaPort\"\x81\x03\n" +
 	"\x05Topic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12\x1a\n" +
@@ -1457,7 +1466,8 @@ const file_logcluster_v1_metadata_proto_rawDesc = "" +
 	"\vcompression\x18\b \x01(\tR\vcompression\x12 \n" +
 	"\vpartitioner\x18\t \x01(\tR\vpartitioner\x12*\n" +
 	"\x11max_message_bytes\x18\n" +
-	" \x01(\x05R\x0fmaxMessageBytes\"\x82\x03\n" +
+	" \x01(\x05R\x0fmaxMessageBytes\x12\x1c\n" +
+	"\tcompacted\x18\v \x01(\bR\tcompacted\"\x82\x03\n" +
 	"\tPartition\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12 \n" +
 	"\tleader_id\x18\x02 \x01(\x05H\x00R\bleaderId\x88\x01\x01\x12!\n" +

@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.redrive import held
-from logcluster.client.redrive.targets import Compaction, find_compaction
 from logcluster.client.redrive.values import DeadLetter
 from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.model.denials import DENIAL_TYPES
@@ -40,22 +39,19 @@ class Destinations:
         self._admin = admin
         self._to = to
         self._may_write: dict[str, bool] = {}
-        self._compaction: dict[str, Compaction] = {}
+        self._is_compacted: dict[str, bool] = {}
 
     async def compaction_obstacle(self, letter: DeadLetter) -> str | None:
         """A copy becomes the newest value of its key. Looking for a newer one first would race with the producers."""
         topic = self._to or letter.history.topic
         if letter.record.key is None or topic.startswith(NAMED_QUEUE_PREFIXES):
             return None
-        if topic not in self._compaction:
-            self._compaction[topic] = await find_compaction(self._admin, [topic])
-        if self._compaction[topic].compacted:
-            problem = f"topic {topic!r} is compacted, so a copy would replace any newer value of its key"
-            return f"{problem}; use --only-group or `--to TOPIC`, or accept that with --allow-loss"
-        if self._compaction[topic].unknown:
-            problem = f"topic {topic!r} may be compacted, and a copy would then replace any newer value of its key"
-            return f"{problem}; you need describe-configs on the topic, or accept that with --allow-loss"
-        return None
+        if topic not in self._is_compacted:
+            self._is_compacted[topic] = (await self._admin.describe_topic(topic)).is_compacted
+        if not self._is_compacted[topic]:
+            return None
+        problem = f"topic {topic!r} is compacted, so a copy would replace any newer value of its key"
+        return f"{problem}; use --only-group or `--to TOPIC`, or accept that with --allow-loss"
 
     async def route_obstacle(self, letter: DeadLetter) -> str | None:
         """Brokers remove an AMQP routing key that its writer may not use. The next rejection could then be lost."""

@@ -435,6 +435,16 @@ def test_quotas_that_make_no_sense_change_nothing(bench, key, name, value):
     assert not bench.image.rights.quotas
 
 
+@pytest.mark.parametrize(
+    "key", [QuotaKey(user="temp*"), QuotaKey(user="*"), QuotaKey(client_id="a*b"), QuotaKey(topic_prefix="t*")]
+)
+def test_a_quota_for_a_pattern_is_refused(bench, key):
+    name = "storage_bytes" if key.topic_prefix else "producer_byte_rate"
+    with pytest.raises(InvalidRequest, match="not a wildcard"):
+        bench.do(quotas((key, name, 1_000.0)))
+    bench.do(quotas((key, name, None)))  # an earlier release may have stored it
+
+
 def test_a_quota_is_named_once_in_a_request(bench):
     change = (QuotaKey(user="b"), "producer_byte_rate", 1.0)
     with pytest.raises(InvalidRequest, match="set twice"):

@@ -299,6 +299,7 @@ class Topic(_message.Message):
     COMPRESSION_FIELD_NUMBER: _builtins.int
     PARTITIONER_FIELD_NUMBER: _builtins.int
     MAX_MESSAGE_BYTES_FIELD_NUMBER: _builtins.int
+    COMPACTED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.bytes
     internal: _builtins.bool
@@ -312,6 +313,8 @@ class Topic(_message.Message):
     """How producers should map keys to partitions by default: the topic's `partitioner`. Empty means `murmur2`."""
     max_message_bytes: _builtins.int
     """The topic's `max.message.bytes`."""
+    compacted: _builtins.bool
+    """The topic's `cleanup.policy` includes `compact`."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property
@@ -329,10 +332,11 @@ class Topic(_message.Message):
         compression: _builtins.str = ...,
         partitioner: _builtins.str = ...,
         max_message_bytes: _builtins.int = ...,
+        compacted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["compression", b"compression", "error", b"error", "internal", b"internal", "max_message_bytes", b"max_message_bytes", "name", b"name", "partitioner", b"partitioner", "partitions", b"partitions", "read_only", b"read_only", "tiered", b"tiered", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["compacted", b"compacted", "compression", b"compression", "error", b"error", "internal", b"internal", "max_message_bytes", b"max_message_bytes", "name", b"name", "partitioner", b"partitioner", "partitions", b"partitions", "read_only", b"read_only", "tiered", b"tiered", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
