@@ -14,6 +14,7 @@ from logcluster.messaging.transacting_coordinators import Coordinators
 from logcluster.messaging.transacting_tokens import Token, decode_token, id_prefix
 from logcluster.messaging.transacting_writes import Writes
 from logcluster.model import errors
+from logcluster.model.hashing import PARTITIONERS
 from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
 from logcluster.model.rights import PRODUCER_BYTE_RATE, Acl, AclOperation, QuotaKey, ResourceType
 from logcluster.rpc.credentials import PasswordCredentials
@@ -372,3 +373,15 @@ def test_invalid_tokens_and_prefixes_are_refused():
 def test_every_principal_has_a_valid_default_prefix():
     prefixes = [id_prefix("", name) for name in ("anonymous", "CN=a\tb,O=c", "a" + "é" * 200)]
     assert prefixes == ["anonymous.", "CN=ab,O=c.", "a" + "é" * 110 + "."]
+
+
+@with_topics()
+async def test_a_transaction_that_meets_added_partitions_is_repeated_with_the_new_ones(teams, via):
+    transactor, outputs = Transactor(via[0]), [Record(key=b"%d" % number, value=b"%d" % number) for number in range(24)]
+    await transactor.transact({})
+    task = await start_until(teams, "before writing", transactor.transact({"wide": outputs}), stall_s=1)
+    await teams.root.admin.create_partitions("wide", 5)
+    assert await task
+    async with teams.root.consumer("wide", start="earliest", until="end") as consumer:
+        places = [(record.key, record.partition) async for record in consumer]
+    assert sorted(places) == sorted((one.key, PARTITIONERS["murmur2"](one.key) % 5) for one in outputs)
