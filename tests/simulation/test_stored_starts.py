@@ -1,14 +1,19 @@
 """A reader that starts at `latest` skips the records from before its start, and no others."""
 
 import asyncio
+from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
 from support.sim import backups
 
+from logcluster.apps.backup import create_backup, restore_backup
+from logcluster.apps.standby import ClusterSource, follow, promote
 from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.model.errors import LeaderNotAvailable, OffsetOutOfRange
+from logcluster.sim.standby.store import MemoryStore
+from logcluster.sim.world import World
 
 
 async def send(client, value, *partitions, topic="t"):
@@ -185,3 +190,38 @@ def test_a_queue_skips_nothing_new_in_a_partition_that_its_workers_reach_late(la
 
     with patch.object(LocalQueues, "_led", without_hidden):
         play(script)
+
+
+@pytest.mark.parametrize("is_standby", [False, True])
+@pytest.mark.parametrize("is_created_before", [False, True])
+def test_what_is_created_while_the_group_is_away_is_read_in_a_copy_of_the_cluster(is_standby, is_created_before):
+    async def create(client):
+        await client.admin.create_partitions("t", 3)
+        await client.admin.create_topic("t2", partitions=1)
+        await send(client, b"added", 2)
+        await send(client, b"created", 0, topic="t2")
+
+    async def script(world, east):
+        await east.admin.create_topic("t", partitions=2)
+        await send(east, b"old", 0, 1)
+        async with member(east, pattern="t.*") as consumer:
+            assert await values(consumer) == []
+        if is_created_before:
+            await create(east)
+        other = World(world.seed, replace(world.options, cluster_id="west", node_prefix="west"), beside=world)
+        await other.start()
+        async with other.connect(world.driver) as west:
+            if is_standby:
+                await follow(west, ClusterSource(east), once=True)
+                await promote(west, ClusterSource(east))
+            else:
+                await create_backup(east, store := MemoryStore())
+                await restore_backup(west, store)
+            if not is_created_before:
+                await create(west)
+            await asyncio.sleep(2)
+            async with member(west, pattern="t.*") as consumer:
+                await asyncio.sleep(1)
+                assert await values(consumer) == [b"added", b"created"]
+
+    backups.play(script)

@@ -19,7 +19,7 @@ from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.backlogs import read_backlogs
 from logcluster.apps.backup.state.sections import encode_pairs, read_records
 from logcluster.apps.backup.targets import Target
-from logcluster.core.coordinators.groups.records import OffsetRecord
+from logcluster.core.coordinators.groups.records import GroupRecord, OffsetRecord
 from logcluster.core.coordinators.machine import RecordCodec
 from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.queues.records import StateRecord
@@ -123,7 +123,7 @@ class Rewind:
             else:
                 ahead.add(repr(group))
         async for record in self._read(self._manifest, sections.OFFSETS):
-            if record.partition.topic_id not in self._targets:
+            if isinstance(record, GroupRecord) or record.partition.topic_id not in self._targets:
                 continue
             if self._all_groups:
                 rewound.add(repr(record.group))
@@ -193,10 +193,10 @@ class Rewind:
         }
         seen = set()
         async for record in self._read(self._manifest, sections.OFFSETS):
-            key, target = (record.group, record.partition), self._targets.get(record.partition.topic_id)
+            target = None if isinstance(record, GroupRecord) else self._targets.get(record.partition.topic_id)
             if not self._all_groups or target is None:
                 yield record
-            elif key not in seen:
+            elif (key := (record.group, record.partition)) not in seen:
                 seen.add(key)
                 value: Any = record.value if isinstance(record, OffsetRecord) else record.value.offset
                 floor = max(floors.get(key, 0), target.source.partitions[record.partition.partition].start_offset)

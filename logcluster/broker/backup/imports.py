@@ -14,11 +14,11 @@ from logcluster.broker.backup.mqtt_imports import MqttImports
 from logcluster.broker.coordinators.internal_topic import InternalTopic
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.host import LocalScheduleHost
-from logcluster.core.coordinators.groups.records import OffsetRecord
+from logcluster.core.coordinators.groups.records import GroupRecord, GroupValue, KnownTopic, KnownTopics, OffsetRecord
 from logcluster.core.coordinators.machine import RecordCodec, Result
 from logcluster.core.coordinators.queues.queue_state import name_of, queue_of
 from logcluster.core.coordinators.queues.records import HistoryRecord, StateRecord
-from logcluster.core.coordinators.restored import restore_offsets, restore_prepared, restore_queue
+from logcluster.core.coordinators.restored import restore_offsets, restore_prepared, restore_queue, restore_subscription
 from logcluster.core.coordinators.schedules import recurring
 from logcluster.core.coordinators.schedules.records import (
     DefinitionRecord,
@@ -128,10 +128,7 @@ class StateImports:
     def _handler(self, topic: str, name: str, records: list[Any], source: str) -> Handler:
         if topic == GROUP_TOPIC:
             check_group_id(name)
-            offsets = _only(OffsetRecord, records)
-            for offset in offsets:
-                self._check_restoring(offset.partition, source)
-            return lambda group, _now_ms, wall_ms: restore_offsets(group, offsets, wall_ms)
+            return self._group_handler(records, source)
         if topic == QUEUE_TOPIC:
             self._check_queue(name, source)
             state, histories = _only(StateRecord, records[:1])[0].value, _only(HistoryRecord, records[1:])
@@ -179,11 +176,24 @@ class StateImports:
         check_group_id(queue.group)
         self._check_restoring(TopicIdPartition(queue.topic_id, queue.partition), source)
 
-    def _check_restoring(self, partition: TopicIdPartition, source: str) -> None:
+    def _group_handler(self, records: list[Any], source: str) -> Handler:
+        match records:
+            case [GroupRecord(value=GroupValue(known_topics=KnownTopics() as known))]:
+                for topic_id in {one.topic_id for one in known.by_name.values() if one.topic_id}:
+                    self._check_restoring(TopicIdPartition(topic_id, 0), source)
+                return lambda group, _now_ms, wall_ms: restore_subscription(group, known, wall_ms)
+        offsets, sizes = _only(OffsetRecord, records), {}
+        for offset in offsets:
+            topic = self._check_restoring(offset.partition, source)
+            sizes[topic.name] = KnownTopic(topic_id=topic.topic_id, partitions=len(topic.partitions))
+        return lambda group, _now_ms, wall_ms: restore_offsets(group, offsets, sizes, wall_ms)
+
+    def _check_restoring(self, partition: TopicIdPartition, source: str) -> TopicImage:
         topic = self._image().topics.get(partition.topic_id)
         if topic is None or partition.partition not in topic.partitions:
             raise NotReady(f"this broker does not know partition {partition}")
         _check_topic(topic, source)
+        return topic
 
 
 def _check_topic(topic: TopicImage, standby_source: str) -> None:

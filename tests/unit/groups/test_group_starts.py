@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from support.core.group_bench import Bench
 
-from logcluster.core.coordinators.groups.records import OffsetRecord
+from logcluster.core.coordinators.groups.records import KnownTopic, OffsetRecord
 from logcluster.core.coordinators.groups.starts import DISCOVERY_MS, Bounds
 from logcluster.core.coordinators.restored import restore_offsets
 from logcluster.wire.group_records import GroupRecordCodec
@@ -79,7 +79,8 @@ def test_restored_offsets_do_not_make_their_topic_new():
     offset = bench.group.offsets[bench.part("t-0")]
     bench.topics.create("t", 2)
     restored = OffsetRecord(group="g", partition=bench.part("t-0"), value=offset)
-    bench.accept(restore_offsets(bench.group, [restored], bench.wall_ms))
+    sizes = {"t": KnownTopic(topic_id=restored.partition.topic_id, partitions=2)}
+    bench.accept(restore_offsets(bench.group, [restored], sizes, bench.wall_ms))
     bench.join("a", "t")
     assert bench.fetch() == {"t-0": 5}
 

@@ -9,7 +9,13 @@ from typing import Any, Final
 from logcluster.apps.backup.state import sections
 from logcluster.apps.backup.state.dead_letters import groups_in, topics_of
 from logcluster.apps.backup.state.sections import Pair, WriteSection, encode_pairs
-from logcluster.core.coordinators.groups.records import OffsetRecord, PendingOffsetRecord
+from logcluster.core.coordinators.groups.records import (
+    GroupRecord,
+    GroupValue,
+    KnownTopics,
+    OffsetRecord,
+    PendingOffsetRecord,
+)
 from logcluster.core.coordinators.machine import RecordCodec
 from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.queues.records import HistoryRecord, StateRecord
@@ -46,7 +52,7 @@ ReadState = Callable[[str, Sequence[bytes]], AsyncIterator[list[Pair]]]
 _METADATA_BATCH_RECORDS: Final = 1_000
 _SOURCES: Final[tuple[tuple[str, str, RecordCodec[Any], tuple[bytes, ...]], ...]] = (
     (sections.TRANSACTIONS, TRANSACTION_TOPIC, TransactionRecordCodec(), (b"C", b"O", b"P")),
-    (sections.OFFSETS, GROUP_TOPIC, GroupRecordCodec(), (b"O", b"P")),
+    (sections.OFFSETS, GROUP_TOPIC, GroupRecordCodec(), (b"G", b"O", b"P")),
     (sections.QUEUES, QUEUE_TOPIC, QueueRecordCodec(), (b"P", b"R")),
     (sections.SCHEDULES, SCHEDULE_TOPIC, ScheduleRecordCodec(), (b"AD", b"AF", b"AP", b"S")),
 )
@@ -72,8 +78,10 @@ def is_exported(record: MetadataRecord) -> bool:
     return isinstance(record, RightsRecord)
 
 
-def _without_secrets(record: object, codec: RecordCodec[Any]) -> bytes | None:
-    """Encode a queue's state without the key that signs its receipts. None if the record has no such key."""
+def _reduced(record: object, codec: RecordCodec[Any]) -> bytes | None:
+    """Encode only a group's known topics, or a queue's state without the key that signs its receipts. Else None."""
+    if isinstance(record, GroupRecord) and record.value is not None:
+        return codec.encode(replace(record, value=GroupValue(known_topics=record.value.known_topics)))[1]
     if not isinstance(record, StateRecord) or record.value is None:
         return None
     progress = record.value.progress
@@ -153,7 +161,7 @@ class StateExport:
                 record = codec.decode(key, value)
                 if record is not None and self._is_kept(record):
                     self._count(record)
-                    kept.append((key, _without_secrets(record, codec) or value))
+                    kept.append((key, _reduced(record, codec) or value))
             if kept:
                 yield encode_pairs(kept)
 
@@ -161,6 +169,10 @@ class StateExport:
         match record:
             case OffsetRecord() | PendingOffsetRecord():
                 return record.partition.topic_id in self._wanted
+            case GroupRecord(value=GroupValue(known_topics=KnownTopics() as known)):
+                return self._is_whole_cluster or any(one.topic_id in self._wanted for one in known.by_name.values())
+            case GroupRecord():
+                return False
             case StateRecord() if record.value is None or record.value.progress is None:
                 return False
             case StateRecord() | HistoryRecord():

@@ -15,8 +15,10 @@ from logcluster.apps.backup.state.sections import Pair, ReadSection, read_metada
 from logcluster.apps.backup.state.settings import SettingsRestore
 from logcluster.apps.backup.state.translation import RestoredPartition, Translation, in_flight
 from logcluster.client.admin.calls import AdminCalls
+from logcluster.client.admin.cluster import Admin
 from logcluster.client.context import Context
 from logcluster.client.schedules.recurring import RecurringCalls
+from logcluster.core.coordinators.groups.records import GroupRecord
 from logcluster.core.coordinators.machine import RecordCodec
 from logcluster.core.coordinators.queues.queue_state import queue_of
 from logcluster.core.coordinators.queues.records import StateRecord
@@ -29,6 +31,7 @@ from logcluster.core.coordinators.schedules.records import (
     schedule_name,
 )
 from logcluster.core.coordinators.transactions.records import ContentRecord, OpenRecord, PreparedRecord
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.named_queues import NAMED_QUEUE_PREFIXES
 from logcluster.model.errors import BackupDamaged, BackupRefused
 from logcluster.model.ids import TopicId, TopicIdPartition
@@ -218,6 +221,7 @@ class StateRestore:
         """
         partitions = await self._restored_partitions()
         translation = Translation(self._outcomes, partitions, expiry_gains_ms, self._context.cluster_time_ms())
+        await self._import_subscriptions(translation)
         return {
             **await self.settings.run(),
             "offsets": await self._import_offsets(translation),
@@ -262,6 +266,17 @@ class StateRestore:
                 name, TopicIdPartition(topic_id, index), partition.end_offset, partition.arrived
             )
         return restored
+
+    async def _import_subscriptions(self, translation: Translation) -> None:
+        if (await Admin(self._context).upgrade_cluster(validate_only=True)).feature_level < FEATURE_LEVEL_MAX:
+            return
+        importer, codec = self._importer(GROUP_TOPIC), GroupRecordCodec()
+        async for record in read_records(self._read_section, sections.OFFSETS, codec):
+            if isinstance(record, GroupRecord) and (
+                translated := translation.subscription(record, is_whole_cluster=self.is_whole_cluster)
+            ):
+                await importer.add(record.group, [_pair(codec, translated)])
+        await importer.flush()
 
     async def _import_offsets(self, translation: Translation) -> int:
         importer, codec = self._importer(GROUP_TOPIC), GroupRecordCodec()

@@ -11,7 +11,13 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from logcluster.apps.backup.state.outcomes import Outcomes, Sequenced
-from logcluster.core.coordinators.groups.records import OffsetRecord, PendingOffsetRecord
+from logcluster.core.coordinators.groups.records import (
+    GroupRecord,
+    GroupValue,
+    KnownTopics,
+    OffsetRecord,
+    PendingOffsetRecord,
+)
 from logcluster.core.coordinators.queues.queue_state import name_of, queue_of
 from logcluster.core.coordinators.queues.records import HistoryRecord, QueueRecord, StateRecord, StateValue
 from logcluster.core.coordinators.schedules.records import (
@@ -89,8 +95,21 @@ class Translation:
         """The name of a restored topic, by its new ID."""
         return self._topic_names[topic_id]
 
-    def offset(self, record: OffsetRecord | PendingOffsetRecord) -> OffsetRecord | None:
+    def subscription(self, record: GroupRecord, *, is_whole_cluster: bool) -> GroupRecord | None:
+        """Only a whole cluster keeps a group's expressions, and the names of the topics that it still awaits."""
+        known, by_name = (record.value and record.value.known_topics) or KnownTopics(), {}
+        for name, topic in known.by_name.items():
+            if (restored := self._partitions.get(TopicIdPartition(topic.topic_id, 0))) is not None:
+                by_name[restored.topic] = replace(topic, topic_id=restored.partition.topic_id)
+            elif is_whole_cluster:
+                by_name[name] = replace(topic, topic_id=TopicId(b""), partitions=0)
+        known = replace(known, by_name=by_name, regexes=known.regexes if is_whole_cluster else ())
+        return replace(record, value=GroupValue(known_topics=known)) if by_name or known.regexes else None
+
+    def offset(self, record: GroupRecord | OffsetRecord | PendingOffsetRecord) -> OffsetRecord | None:
         """A group's pending offsets follow its committed ones, and therefore replace them."""
+        if isinstance(record, GroupRecord):
+            return None
         restored, value = self._partitions.get(record.partition), record.value
         if restored is None or value is None:
             return None

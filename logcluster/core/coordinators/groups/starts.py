@@ -94,6 +94,9 @@ def follow_topics(draft: Draft, topics: Topics) -> None:
     for name in sorted(with_offsets | joined.keys()):
         old = before.by_name.get(name)
         topic_id, count = topics.size(name) or (_MISSING, 0)
+        if not has_members and old is not None and topics.is_copy(topic_id):
+            known[name] = old  # the starts wait until the copy has brought its offsets
+            continue
         known[name] = KnownTopic(topic_id=topic_id, partitions=count)
         if old is not None and old.subscribed_ms:
             known[name] = replace(old, topic_id=topic_id, partitions=count)
