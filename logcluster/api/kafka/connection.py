@@ -110,6 +110,7 @@ class KafkaConnection(ClientConnection):
         self._reader = FrameReader(listener.space, is_let_in=lambda: listener.lets_in(self.caller))
         self.session = Session(Peer(listener="kafka", address="", is_encrypted=False))
         self.gaps = SequenceGaps()
+        self._opened_ms = listener.clock.monotonic_ms()
         self._client_id = b""
         self._waiting = NOTHING_WAITS
         self._waiting_size_bytes = 0
@@ -475,6 +476,10 @@ class KafkaConnection(ClientConnection):
         identity, authentication = self.session.identity, self.listener.authentication
         if identity is not None and authentication is not None and not authentication.is_current(identity):
             raise AuthenticationFailed("the user's credentials have changed or were revoked")
+
+    def age_ms(self) -> int:
+        """See `Presence`."""
+        return self.listener.clock.monotonic_ms() - self._opened_ms
 
     def slow(self, time_ms: int) -> None:
         """Take up no requests for so long, and say so in the next answer."""

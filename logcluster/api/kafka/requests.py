@@ -49,6 +49,10 @@ class Presence(Protocol):
     """Called once it has ended."""
     gaps: SequenceGaps
 
+    def age_ms(self) -> int:
+        """Return how long it has been open."""
+        ...
+
     def slow(self, time_ms: int) -> None:
         """Take up no requests for so long, and say so in the next answer."""
         ...

@@ -80,3 +80,17 @@ def test_a_group_is_told_of_records_that_were_deleted_unread(cluster):
         consumer.subscribe(["cut"])
         (message,) = poll_until(consumer, bool)
     assert message.error().code() == KafkaError._AUTO_OFFSET_RESET
+
+
+@pytest.mark.parametrize("subscription", ["awaited-name", "^awaited-pattern.*"])
+def test_the_first_topic_is_read_in_full_although_librdkafka_joins_only_when_it_exists(cluster, subscription):
+    client, settings = cluster
+    topic = subscription.strip("^.*")
+    with closing(Consumer(settings | {"group.id": topic, "topic.metadata.refresh.interval.ms": 4_000})) as consumer:
+        consumer.subscribe([subscription])
+        created_at = time.monotonic() + 2
+        poll_until(consumer, lambda _: time.monotonic() > created_at)
+        client.admin.create_topic(topic, partitions=1)
+        send(client, topic, b"first", 0)
+        messages = poll_until(consumer, lambda found: any(not message.error() for message in found))
+    assert messages[-1].value() == b"first"

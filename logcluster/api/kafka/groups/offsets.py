@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
 from logcluster.api.kafka.errors import OFFSET_COMMIT_CODES, OFFSET_FETCH_CODES, coordinator_error_code
-from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
+from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Request, Served
 from logcluster.broker.requests.groups import GroupRequests, check_count
 from logcluster.core.coordinators.groups.requests import (
     NO_MEMBER_EPOCH,
@@ -52,7 +52,7 @@ class GroupOffsetRequests:
         """What is answered here."""
         return (
             OFFSET_COMMIT.served(self.commit),
-            OFFSET_FETCH.served(self.fetch),
+            OFFSET_FETCH.served_to(self.fetch),
             OFFSET_DELETE.served(self.delete),
         )
 
@@ -82,15 +82,15 @@ class GroupOffsetRequests:
 
     # -- fetch -----------------------------------------------------------------------------------------------------
 
-    async def fetch(self, request: Any, caller: Caller) -> Any:
+    async def fetch(self, request: Any, origin: Request) -> Any:
         """Read offsets; of many groups from version 8 on, with an error for each."""
         response = OFFSET_FETCH.response
         if request.version >= MANY_GROUPS_FROM:
-            return response(groups=[await self._of_group(request, asked, caller) for asked in request.groups])
+            return response(groups=[await self._of_group(request, asked, origin) for asked in request.groups])
         part = response.OffsetFetchResponseTopic
         code = 0
         try:
-            found = await self._fetch(request, request, caller)
+            found = await self._fetch(request, request, origin)
         except LogClusterError as error:
             code = OFFSET_FETCH_CODES(error, request.version)
             found = _after_error(request, request, error)
@@ -98,20 +98,20 @@ class GroupOffsetRequests:
             error_code=code, topics=_by_topic(found, request.version, part, part.OffsetFetchResponsePartition)
         )
 
-    async def _of_group(self, request: Any, asked: Any, caller: Caller) -> Any:
+    async def _of_group(self, request: Any, asked: Any, origin: Request) -> Any:
         group = OFFSET_FETCH.response.OffsetFetchResponseGroup
         part = group.OffsetFetchResponseTopics
         code = 0
         try:
             check_count(len(request.groups), GROUPS_PER_REQUEST_MAX, "groups")
-            found = await self._fetch(request, asked, caller)
+            found = await self._fetch(request, asked, origin)
         except LogClusterError as error:
             code = OFFSET_FETCH_CODES(error, request.version)
             found = _after_error(request, asked, error)
         topics = _by_topic(found, request.version, part, part.OffsetFetchResponsePartitions)
         return group(group_id=asked.group_id, error_code=code, topics=topics)
 
-    async def _fetch(self, request: Any, asked: Any, caller: Caller) -> Iterable[FetchedOffset]:
+    async def _fetch(self, request: Any, asked: Any, origin: Request) -> Iterable[FetchedOffset]:
         """The offsets of one group.
 
         Args:
@@ -129,8 +129,9 @@ class GroupOffsetRequests:
             member_epoch=NO_MEMBER_EPOCH if member_id is None else asked.member_epoch,
             require_stable=request.require_stable,
             start="unknown",
+            connected_ms=0 if origin.presence is None else origin.presence.age_ms(),
         )
-        return await self._groups.fetch(caller, wanted, timeout_ms=REQUEST_TIMEOUT_MS)
+        return await self._groups.fetch(origin.caller, wanted, timeout_ms=REQUEST_TIMEOUT_MS)
 
     # -- delete ----------------------------------------------------------------------------------------------------
 

@@ -252,7 +252,7 @@ class LocalGroupHost(Listener):
         missing = [key for item in found if (key := _without_offset(item)) is not None]
         if not missing:
             return found
-        unreached = await self._store_starts(request.group, missing, request.start, timeout_ms)
+        unreached = await self._store_starts(request, missing, request.start, timeout_ms)
         found = await self._fetch(request, timeout_ms)
         if request.start == "unknown":
             # A Kafka client can wait only with all its partitions, so it does not wait for one that is offline.
@@ -273,10 +273,11 @@ class LocalGroupHost(Listener):
         )
 
     async def _store_starts(
-        self, name: str, partitions: Sequence[TopicIdPartition], start: Start, timeout_ms: int
+        self, request: FetchOffsets, partitions: Sequence[TopicIdPartition], start: Start, timeout_ms: int
     ) -> set[TopicIdPartition]:
         """Return the partitions whose leaders did not answer."""
-        prepare, store = self._coordinator.prepare_starts, self._coordinator.store_starts
+        name, store = request.group, self._coordinator.store_starts
+        prepare = partial(self._coordinator.prepare_starts, connected_ms=request.connected_ms)
         wanted = await self._ask(
             name, lambda group, *now: prepare(group, partitions, start, *now), timeout_ms=timeout_ms
         )

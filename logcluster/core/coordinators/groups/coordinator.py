@@ -248,10 +248,17 @@ class GroupCoordinator(Coordinator[Group, GroupStateRecord]):
         return offsets.fetch(group, request, self._topics())
 
     def prepare_starts(
-        self, group: Group, partitions: Iterable[TopicIdPartition], start: Start, now_ms: int, wall_ms: int
+        self,
+        group: Group,
+        partitions: Iterable[TopicIdPartition],
+        start: Start,
+        now_ms: int,
+        wall_ms: int,
+        *,
+        connected_ms: int = 0,
     ) -> Result[GroupStateRecord, starts.Wanted]:
         """Start the added partitions. The response says what to look up for `store_starts`."""
-        return starts.prepare(group, partitions, start, self._context(now_ms, wall_ms))
+        return starts.prepare(group, partitions, start, self._context(now_ms, wall_ms), connected_ms)
 
     def store_starts(
         self, group: Group, found: Mapping[TopicIdPartition, starts.Bounds], start: Start, now_ms: int, wall_ms: int

@@ -173,7 +173,8 @@ class FetchOffsets:
     """A request for committed offsets: of all partitions if `partitions` is None, and unchecked if `member_id` is None.
 
     With `require_stable`, each offset that an open transaction may change is replaced by an error. With `start`, the
-    coordinator first stores the starts of the named partitions that have no offset; see `starts`.
+    coordinator first stores the starts of the named partitions that have no offset; see `starts`. `connected_ms` is
+    the age of a Kafka client's connection.
     """
 
     group: str
@@ -182,6 +183,7 @@ class FetchOffsets:
     member_epoch: int = NO_MEMBER_EPOCH
     require_stable: bool = False
     start: Start | None = None
+    connected_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -155,7 +155,7 @@ def _needs_start(group: Group, partition: TopicIdPartition, start: Start) -> boo
 
 
 def prepare(
-    group: Group, partitions: Iterable[TopicIdPartition], start: Start, context: Context
+    group: Group, partitions: Iterable[TopicIdPartition], start: Start, context: Context, connected_ms: int = 0
 ) -> Result[GroupStateRecord, Wanted]:
     """Start the added partitions, and return those of the others whose start depends on their logs."""
     draft, wanted = Draft(group, context), Wanted()
@@ -167,9 +167,13 @@ def prepare(
             continue
         if partition in group.offsets or context.topics.is_copy(partition.topic_id):
             wanted[partition] = context.wall_ms  # the offset was withdrawn, or the records are old despite their append
+        elif start == "latest":
+            wanted[partition] = known.by_name[name].subscribed_ms
+        elif (topic := known.by_name[name]).subscribed_ms <= known.first_joined_ms:
+            # librdkafka connects at once, but joins only when one of its topics exists.
+            wanted[partition] = min(topic.unseen_ms, context.wall_ms - min(connected_ms, DISCOVERY_MS))
         else:
-            topic = known.by_name[name]
-            wanted[partition] = topic.subscribed_ms if start == "latest" else topic.unseen_ms
+            wanted[partition] = topic.unseen_ms
     return Result(records=draft.finish(), response=wanted)
 
 
