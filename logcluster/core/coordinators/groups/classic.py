@@ -25,6 +25,7 @@ from logcluster.core.coordinators.groups.classic_requests import (
     SyncGroup,
     SyncResult,
 )
+from logcluster.core.coordinators.groups.classic_topics import recreated_topic, with_assigned
 from logcluster.core.coordinators.groups.consumer_protocol import CONSUMER, assigned_partitions
 from logcluster.core.coordinators.groups.draft import Draft
 from logcluster.core.coordinators.groups.group import Group
@@ -34,7 +35,7 @@ from logcluster.core.coordinators.groups.records import (
     Generation,
     GroupStateRecord,
 )
-from logcluster.core.coordinators.groups.requests import CommitOffsets, Context
+from logcluster.core.coordinators.groups.requests import CommitOffsets, Context, Topics
 from logcluster.core.coordinators.machine import Result
 from logcluster.model.errors import (
     IllegalGeneration,
@@ -65,6 +66,14 @@ def _generation(group: Group, member_id: str, instance_id: str | None, number: i
     return value.generation
 
 
+def _check_topics(group: Group, topics: Topics) -> None:
+    if (name := recreated_topic(group, topics)) is not None:
+        raise IllegalGeneration(
+            f"topic {name!r} was deleted and created again, so the members of group {group.name!r} must rejoin",
+            generation=group.epoch,
+        )
+
+
 def _is_assigned(group: Group) -> bool:
     return group.value is not None and group.value.assignment_epoch == group.value.group_epoch
 
@@ -82,6 +91,7 @@ def heartbeat(
         UnknownMemberId, FencedInstanceId, IllegalGeneration: its membership is over.
     """
     _generation(group, request.member_id, request.instance_id, request.generation)
+    _check_topics(group, context.topics)
     is_over = group.rounds.round is not None
     return Result(
         response=_join_again(group) if is_over else None,
@@ -108,6 +118,7 @@ def sync(group: Group, request: SyncGroup, context: Context) -> Result[GroupStat
     """
     member_id = request.member_id
     generation = _generation(group, member_id, request.instance_id, request.generation)
+    _check_topics(group, context.topics)
     for said, known in ((request.protocol_type, generation.protocol_type), (request.protocol, generation.protocol)):
         if said is not None and said != known:
             raise InconsistentGroupProtocol(f"group {group.name!r} uses {known!r}, not {said!r}")
@@ -160,8 +171,9 @@ def _assign(
         if assignment != member.assignment:
             value = replace(member, assignment=assignment)
             draft.put(ClassicMemberRecord(group=group.name, member_id=member_id, value=value))
-    draft.set_value(replace(draft.value, assignment_epoch=draft.value.group_epoch))
     owners = owners_of(draft.group)
+    topics = with_assigned(draft.value, {name for name, _ in owners}, context.topics)
+    draft.set_value(replace(draft.value, assignment_epoch=draft.value.group_epoch, topics=topics))
     before = group.rounds.owners or owners_of(group)
     counts = dict.fromkeys(sorted(group.classic_members), 0)
     for member_id in owners.values():
@@ -273,9 +285,8 @@ def _end_generation(draft: Draft, reason: str) -> None:
         return
     epoch = value.group_epoch + 1
     generation = Generation(protocol_type=value.generation.protocol_type)
-    draft.set_value(
-        replace(value, group_epoch=epoch, assignment_epoch=epoch, empty_since_ms=draft.wall_ms, generation=generation)
-    )
+    value = replace(value, group_epoch=epoch, assignment_epoch=epoch, topics={}, generation=generation)
+    draft.set_value(replace(value, empty_since_ms=draft.wall_ms))
 
 
 def expire(group: Group, context: Context) -> Result[GroupStateRecord, None]:
@@ -319,14 +330,15 @@ def _too_late(group: Group, member_ids: Iterable[str], what: str) -> dict[str, s
 # -- commits -----------------------------------------------------------------------------------------------------------
 
 
-def check_committer(group: Group, request: CommitOffsets) -> None:
+def check_committer(group: Group, request: CommitOffsets, topics: Topics) -> None:
     """Check that somebody may commit to a group with classic members.
 
     Somebody without a member id may where members do not commit by themselves, or within a transaction: older clients
     have no way to name the member then, and their producer is fenced.
 
     Raises:
-        UnknownMemberId, FencedInstanceId, IllegalGeneration: it is no member of this generation.
+        UnknownMemberId, FencedInstanceId, IllegalGeneration: it is no member of this generation, or a topic of the
+            assignment was recreated.
         RebalanceInProgress: the generation has no assignment yet.
         NonEmptyGroup: somebody without a member id, and the members are consumers.
     """
@@ -337,8 +349,10 @@ def check_committer(group: Group, request: CommitOffsets) -> None:
                 f"group {group.name!r} has {group.member_count} active members, so only members can commit offsets",
                 member_count=group.member_count,
             )
+        _check_topics(group, topics)
         return
     # ablation classic-commit-fence: skip
     _generation(group, request.member_id or "", request.instance_id, request.member_epoch)
+    _check_topics(group, topics)
     if request.transaction is None and group.rounds.round is None and not _is_assigned(group):
         raise _join_again(group)

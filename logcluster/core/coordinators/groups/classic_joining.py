@@ -23,6 +23,7 @@ from typing import Final
 
 from logcluster.core.coordinators.groups.classic_requests import JoinedMember, JoinGroup, JoinResult
 from logcluster.core.coordinators.groups.classic_rounds import Round, allowed_timeout_ms
+from logcluster.core.coordinators.groups.classic_topics import recreated_topic, still_owned
 from logcluster.core.coordinators.groups.consumer_protocol import CONSUMER, subscribed_topics
 from logcluster.core.coordinators.groups.draft import Draft
 from logcluster.core.coordinators.groups.group import Group
@@ -230,7 +231,7 @@ def _join_known(
         return _wait(group, request, context)
     check_member(group, member_id, request.instance_id)
     known = group.classic_members.get(member_id)
-    if known is None or group.rounds.round is not None:
+    if known is None or group.rounds.round is not None or recreated_topic(group, context.topics) is not None:
         return _wait(group, request, context)
     assert group.value is not None
     assert group.value.generation is not None
@@ -369,9 +370,10 @@ def complete(group: Group, context: Context) -> Result[GroupStateRecord, None]:
         leader_id=leader_id,
         reason=present.reason,
     )
+    owned = still_owned(draft.value, (dict(one.protocols)[generation.protocol] for one in present.joined.values()))
     epoch = draft.value.group_epoch + 1
     # ablation classic-new-assignment: first draft.set_value(replace(draft.value, assignment_epoch=epoch))
-    draft.set_value(replace(draft.value, group_epoch=epoch, empty_since_ms=None, topics={}, generation=generation))
+    draft.set_value(replace(draft.value, group_epoch=epoch, empty_since_ms=None, topics=owned, generation=generation))
     follow_topics(draft, context.topics)
 
     def on_appended() -> None:

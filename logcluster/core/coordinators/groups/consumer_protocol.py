@@ -1,8 +1,8 @@
 """Decodes the parts of Kafka's consumer protocol that a coordinator needs.
 
 Members of protocol type "consumer" send a subscription when they join, and the leader sends an assignment for each. In
-every version, both start with a version number and topics. The rest is opaque. Bytes that cannot be decoded yield no
-information here, but are still relayed.
+every version, both start with a version number and topics. Since version 1, a subscription also lists the owned
+partitions. The rest is opaque. Bytes that cannot be decoded yield no information here, but are still relayed.
 """
 
 from __future__ import annotations
@@ -46,6 +46,10 @@ class _Reader:
         self._position = end
         return text
 
+    def skip_bytes(self) -> None:
+        (length,) = _INT.unpack_from(self._data, self._position)
+        self._position += _INT.size + max(length, 0)
+
     def ints(self) -> list[int]:
         count = self.count(_INT.size)
         found = [_INT.unpack_from(self._data, self._position + index * _INT.size)[0] for index in range(count)]
@@ -61,6 +65,21 @@ def subscribed_topics(metadata: bytes) -> frozenset[str] | None:
         return frozenset(reader.text() for _ in range(reader.count(_SHORT.size)))
     except (struct.error, ValueError):
         return None
+
+
+def owned_topics(metadata: bytes) -> frozenset[str]:
+    """The topics of which a member has kept partitions while it joins, as far as it says so."""
+    reader = _Reader(metadata)
+    try:
+        if reader.short() < 1:
+            return frozenset()
+        for _ in range(reader.count(_SHORT.size)):
+            reader.text()
+        reader.skip_bytes()
+        owned = [(reader.text(), reader.ints()) for _ in range(reader.count(_SHORT.size + _INT.size))]
+    except (struct.error, ValueError):
+        return frozenset()
+    return frozenset(topic for topic, partitions in owned if partitions)
 
 
 def assigned_partitions(assignment: bytes) -> list[tuple[str, int]] | None:

@@ -86,7 +86,7 @@ def commit(group: Group, request: CommitOffsets, context: Context) -> Result[Gro
         InvalidRequest: a member epoch without a member id.
         InvalidGroupId: the group would be a new one and cannot be called so.
     """
-    current = _committer(group, request)
+    current = _committer(group, request, context.topics)
     _check_order(group, request)
     if request.transaction is not None:
         check_transaction(group, request.transaction)
@@ -118,12 +118,12 @@ def commit(group: Group, request: CommitOffsets, context: Context) -> Result[Gro
     return Result(records=draft.finish(), response=response, on_appended=noted if is_ordinary else None)
 
 
-def _committer(group: Group, request: CommitOffsets) -> CurrentValue | None:
+def _committer(group: Group, request: CommitOffsets, topics: Topics) -> CurrentValue | None:
     """What the member that commits has; None: it may commit any partition."""
     if request.member_id is not None and request.member_epoch < 0 and not group.member_count:
         return None  # a consumer that never subscribes may still send a member id (KIP-1082)
     if group.member_count > len(group.members):
-        check_committer(group, request)
+        check_committer(group, request, topics)
         return None
     if request.member_id is None:
         if request.member_epoch != NO_MEMBER_EPOCH:
@@ -274,6 +274,9 @@ def _check_fence(partition: TopicIdPartition, topic: str, current: CurrentValue,
         )
     given_epoch = current.assigned.get(partition, current.revoking.get(partition))
     if given_epoch is None:
+        if any(name == topic and held != partition.topic_id for held, name in current.topic_names.items()):
+            # librdkafka would repeat a fenced commit forever, and so never release the deleted topic.
+            raise UnknownTopicOrPartition(f"topic {topic!r} was deleted and created again", topic=topic)
         raise PartitionNotAssigned(f"{label} is not assigned to the member")
     if member_epoch < given_epoch:
         raise StaleMemberEpoch(
@@ -401,7 +404,7 @@ def _deletable(
 
 
 def _check_not_read(group: Group, partition: TopicIdPartition, topic: str) -> None:
-    subscribed = {} if group.value is None else group.value.topics
+    subscribed = {} if group.value is None or group.kind == "classic" else group.value.topics
     is_wanted = any(
         topic in (subscribed_topics(metadata) or ())
         for member in group.classic_members.values()

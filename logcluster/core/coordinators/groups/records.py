@@ -93,7 +93,7 @@ class GroupValue:
         assignor: the group's assignor. Members may request another one.
         assignment_epoch: the group epoch for which the target assignment, or the classic leader's, was computed.
         empty_since_ms: a wall-clock time; None while there are members.
-        topics: the topics for which the target assignment was computed, by topic ID.
+        topics: the topics for which the target assignment was computed, by topic ID; see also `classic_topics`.
         generation: set for a classic group; None with server-side assignment.
         known_topics: None if they have not been recorded yet.
     """
