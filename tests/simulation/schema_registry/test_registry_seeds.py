@@ -1,7 +1,9 @@
 """Several instances of the registry under crashes, pauses and cuts, judged by what their clients were told."""
 
+import asyncio
 import itertools
 import json
+from functools import partial
 
 import pytest
 from support.sim.registries import Instance, record
@@ -139,9 +141,24 @@ def test_the_invariants_hold_in_longer_runs(seed, faults):
 
 
 def play_races():
-    """Two writers must meet in one subject, which not every seed brings about."""
-    for seed in range(1, 5):
-        play(seed)
+    """Every instance registers a schema in each subject at the same moment."""
+    run = Run(1, (), requests=0)
+
+    async def race():
+        for subject in SUBJECTS:
+            bodies = [record(f"{name}?") for name in "uvw"]
+            for reply in await asyncio.gather(*map(partial(register, subject), run.instances, bodies)):
+                run.acknowledged.append((subject, reply.value["id"]))
+
+    def register(subject, instance, body):
+        return instance.request("POST", f"/subjects/{subject}/versions", body)
+
+    async def main():
+        await run.main()
+        await race()
+        await run.judge()
+
+    run.world.run(main)
 
 
 @pytest.fixture
