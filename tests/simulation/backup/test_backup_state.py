@@ -78,7 +78,7 @@ def test_the_export_shows_the_state_at_the_cut_while_the_cluster_continues():
 
         async with take_cut(client, write):
             records = sections.read_records(read, sections.OFFSETS, GroupRecordCodec())
-            assert [record.value.offset async for record in records] == [1]
+            assert [record.value.offset async for record in records if isinstance(record, OffsetRecord)] == [1]
 
     play(script, settings=settings(1))
 
