@@ -106,7 +106,6 @@ def test_a_start_that_could_not_be_looked_up_outlasts_the_member():
     play(script)
 
 
-@pytest.mark.fails_without("added-partition-start")
 @pytest.mark.parametrize("is_running", [False, True])
 def test_a_group_reads_an_added_partition_from_its_first_record(is_running):
     async def script(client):

@@ -36,6 +36,7 @@ def test_only_what_is_created_after_the_subscription_starts_at_zero():
     assert bench.fetch("other-0") == {"other-0": 0}
 
 
+@pytest.mark.fails_without("added-partition-start")
 @pytest.mark.parametrize("occasion", ["join", "commit", "fetch", "sweep"])
 def test_a_partition_that_is_added_during_a_pause_starts_at_zero(occasion):
     bench = Bench(t=2)
