@@ -3,6 +3,7 @@
 import asyncio
 import time
 from contextlib import closing
+from itertools import chain, repeat
 
 import pytest
 from aiokafka import AIOKafkaConsumer
@@ -84,7 +85,13 @@ def test_aiokafka_reads_a_recreated_topic_in_full(cluster):
 
 
 def test_kafka_python_reads_a_recreated_topic_in_full(cluster):
+    """Version 3.0 never takes an assignment that arrives between two polls, so each poll outlasts the rebalance."""
     client, bootstrap = cluster
     client.admin.create_topic("pure", partitions=1)
+    timeouts_ms = chain([3_000], repeat(20_000))
+
+    def poll():
+        return [record.value for batch in consumer.poll(next(timeouts_ms)).values() for record in batch]
+
     with closing(KafkaConsumer("pure", bootstrap_servers=bootstrap, group_id="pure")) as consumer:
-        check_recreation(client, "pure", lambda: [one.value for batch in consumer.poll(200).values() for one in batch])
+        check_recreation(client, "pure", poll)
