@@ -25,8 +25,8 @@ from logcluster.core.messaging.producer_tokens import (
     decode_token,
     layout_of,
 )
+from logcluster.core.metadata.expansions import count_after
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.core.metadata.growths import count_after
 from logcluster.core.metadata.image import TopicImage
 from logcluster.messaging.appending import Appender, Writer
 from logcluster.messaging.backend import Backend
@@ -143,7 +143,7 @@ class Sending:
         topic = backend.image().topics.get(topic_id)
         if topic is not None and len(topic.partitions) <= former_count:
             raise self._unfinished(BrokerNotAvailable("the broker has not learned of the added partitions"))
-        if topic is None or (count := count_after(topic.growths, former_count, len(topic.partitions))) is None:
+        if topic is None or (count := count_after(topic.expansions, former_count, len(topic.partitions))) is None:
             return False
         indexes = sorted(index for batch in refused for index in batch.indexes)
         layout = token.layout._replace(partition_count=count)

@@ -116,6 +116,7 @@ class ContextBuilder:
         )
         produce = ProduceHandler(
             broker.replicas.hosted,
+            image=lambda: broker.loader.image,
             clock=clock,
             disk=disk,
             turns=turns,
@@ -129,9 +130,8 @@ class ContextBuilder:
             new_logs=broker.replicas.new_logs,
             turn_end=self._turn_end,
             producers=producers,
+            may_be_replaced=broker.isolation.may_be_replaced,
         )
-        produce.may_be_replaced = broker.isolation.may_be_replaced
-        produce.image = lambda: broker.loader.image
         budget = security.request_budget(access)
         environment.settings.watch(lambda current: current.listeners.request_bytes_max, budget.resize)
         environment.settings.watch(lambda current: current.broker.validate_records, produce.set_deep_check)

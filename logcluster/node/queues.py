@@ -75,6 +75,7 @@ class Queues(Component):
             image=context.image,
             policy_of=lambda group: policy_of_group(context.image(), group),
             states=self.states,
+            channels=context.channels,
             clock=clock,
             disk=context.disk,
             random=context.entropy.stream("queues").random,
@@ -101,8 +102,7 @@ class Queues(Component):
         ends = EndOffsets(context.replicas, context.channels, context.image)
         key_order = KeyOrderCheck(self.host.environment, self.everywhere, ends, context.access)
         context.admin.partition_checks.append(key_order.check)
-        self._boundaries = Boundaries(self.host, context.replicas, context.channels)
-        self.host.environment.first_unfinished = self._boundaries.first_unfinished
+        self._boundaries = Boundaries(self.host, context.replicas)
         self._scope = TaskScope("queues", on_fault=context.on_fault)
         guard = RetentionGuard(self.host, has_queues=self._has_queues, clock=clock, scope=self._scope)
         guard.on_release = context.replicas.watch_retention(guard.release)

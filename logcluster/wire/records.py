@@ -33,7 +33,7 @@ from logcluster.core.metadata.records import (
     RemoteLogRecord,
     RemoveTopicRecord,
     RightsRecord,
-    TopicGrowthRecord,
+    TopicExpansionRecord,
     TopicRecord,
     UnregisterBrokerRecord,
 )
@@ -291,8 +291,8 @@ def record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
             )
         case NodeSettingRecord(node_id=node_id, key=key, value=value):
             return pb.MetadataRecord(node_setting=pb.NodeSettingRecord(node_id=node_id, key=key, value=value))
-        case TopicGrowthRecord(topic_id=topic_id, leader_epochs=epochs):
-            return pb.MetadataRecord(topic_growth=pb.TopicGrowthRecord(topic_id=topic_id, leader_epochs=epochs))
+        case TopicExpansionRecord(topic_id=topic_id, leader_epochs=epochs):
+            return pb.MetadataRecord(topic_expansion=pb.TopicExpansionRecord(topic_id=topic_id, leader_epochs=epochs))
         case RemoteLogRecord():
             return pb.MetadataRecord(remote_log=remote_log_record_to_pb(record))
         case BalanceRecord():
@@ -460,7 +460,7 @@ _FROM_PB: Final[dict[str, Callable[[Any], MetadataRecord]]] = {
     "feature_level": _feature_level_from_pb,
     "no_op": lambda message: NoOpRecord(),
     "balance": balance_record_from_pb,
-    "topic_growth": lambda message: TopicGrowthRecord(
+    "topic_expansion": lambda message: TopicExpansionRecord(
         topic_id=TopicId(message.topic_id), leader_epochs=tuple(message.leader_epochs)
     ),
     "remote_log": remote_log_record_from_pb,

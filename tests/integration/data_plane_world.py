@@ -246,7 +246,12 @@ class Broker:
         await self.manager.start()
         self.server = LaneServer(clock=clock, network=node)
         self.produce = ProduceHandler(
-            self.manager, clock=clock, disk=executor, new_logs=self.manager.new_logs, access=Access()
+            self.manager,
+            image=lambda: EMPTY,
+            clock=clock,
+            disk=executor,
+            new_logs=self.manager.new_logs,
+            access=Access(),
         )
         add_replication_service(ReplicationServicer(self.manager), self.server)
         self.fetch = FetchHandler(self.manager, clock=clock, disk=executor, access=Access())

@@ -13,7 +13,7 @@ from typing import Any, Final
 import grpc
 
 from logcluster.api.typed_records import TypedRecords, add_records, is_typed_format
-from logcluster.broker.replication.leader_proofs import Inquiry
+from logcluster.broker.replication.leader_proofs import ProbeRound
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition, Part, Write
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.broker.requests.partitions import check_partition_count, in_turns
@@ -237,7 +237,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
     ) -> pb.ListOffsetsResponse:
         """Find offsets by position or time; errors are per partition. Cancellation: atomic."""
         caller = caller_of(context)
-        response, inquiry = pb.ListOffsetsResponse(), Inquiry()
+        response, probes = pb.ListOffsetsResponse(), ProbeRound()
         is_committed_only = _is_read_committed(request.isolation)
         check_partition_count(request.partitions)
         async for item in in_turns(request.partitions, self._turns):
@@ -249,7 +249,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
                     _wanted(item),
                     leader_epoch=item.leader_epoch if item.HasField("leader_epoch") else None,
                     is_committed_only=is_committed_only,
-                    inquiry=inquiry,
+                    probes=probes,
                     as_of_ms=item.as_of_ms if item.HasField("as_of_ms") else None,
                 )
             except LogClusterError as error:

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import LEADER_EPOCH_CODES, LIST_OFFSETS_CODES
 from logcluster.api.kafka.requests import Request, Served
-from logcluster.broker.replication.leader_proofs import Inquiry
+from logcluster.broker.replication.leader_proofs import ProbeRound
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.model.errors import LogClusterError, UnsupportedVersion
 from logcluster.runtime.loop_budget import LoopBudget
@@ -49,7 +49,7 @@ class PositionRequests:
 
     async def list_offsets(self, message: Any, request: Request) -> Any:
         """Find offsets by position or time; errors are per partition."""
-        response, inquiry = LIST_OFFSETS.response, Inquiry()
+        response, probes = LIST_OFFSETS.response, ProbeRound()
         part = response.ListOffsetsTopicResponse.ListOffsetsPartitionResponse
 
         async def find(topic: str, asked: Any) -> Any:
@@ -59,7 +59,7 @@ class PositionRequests:
                 _wanted(asked.timestamp),
                 leader_epoch=_epoch(asked.current_leader_epoch),
                 is_committed_only=message.isolation_level == READ_COMMITTED,
-                inquiry=inquiry,
+                probes=probes,
             )
             return part(
                 partition_index=asked.partition_index,

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from logcluster.broker.mqtt.environment import REQUEST_TIMEOUT_MS, MqttEnvironment
-from logcluster.broker.replication.leader_proofs import Inquiry
+from logcluster.broker.replication.leader_proofs import ProbeRound
 from logcluster.broker.requests.fetch import FetchedPartition, FetchHandler, FetchPartition
 from logcluster.broker.requests.offsets import OffsetRequests, Position
 from logcluster.core.metadata.registrations import BrokerRegistration
@@ -109,7 +109,7 @@ class LogReads:
 
     async def serve(self, request: pb.ReadMqttLogRequest) -> pb.ReadMqttLogResponse:
         """Handle a request. Errors are per partition. Cancellation: atomic."""
-        response, inquiry = pb.ReadMqttLogResponse(), Inquiry()
+        response, probes = pb.ReadMqttLogResponse(), ProbeRound()
         items: list[tuple[pb.MqttLogPosition, FetchPartition]] = []
         for position in request.positions:
             try:
@@ -120,7 +120,7 @@ class LogReads:
                 elif request.finds_ends or position.offset < 0:
                     wanted = Position.LATEST if request.finds_ends else -position.offset
                     is_committed_only = not request.includes_open_transactions
-                    offset = await self._find(item, wanted, is_committed_only=is_committed_only, inquiry=inquiry)
+                    offset = await self._find(item, wanted, is_committed_only=is_committed_only, probes=probes)
                     response.parts.add(position=position, next_offset=offset)
                 else:
                     items.append((position, item))
@@ -159,9 +159,9 @@ class LogReads:
         wanted: Position | int,
         *,
         is_committed_only: bool = True,
-        inquiry: Inquiry | None = None,
+        probes: ProbeRound | None = None,
     ) -> int:
-        find = partial(self._offsets.find, THIS_NODE, item, inquiry=inquiry)
+        find = partial(self._offsets.find, THIS_NODE, item, probes=probes)
         # The end comes first, so that no record is skipped that arrives during the search.
         end = (await find(Position.LATEST, is_committed_only=is_committed_only)).offset
         assert end is not None

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
+from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.queues.bodies import BodyLimits
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.state_writer import QueueStates
@@ -64,7 +65,6 @@ class Environment:
         was_paused: see `PauseDetector.is_recovering`.
         may_be_replaced: see `Isolation.may_be_replaced`.
         router: takes the records whose action is `route`.
-        first_unfinished: see `Boundaries.first_unfinished`.
         on_open: called with each queue that begins to load.
         on_worker_left: called with the group of a client's session that has ended, and whether the client was lost.
         on_lease_request: called with the group of a receiver without a session, and how long its request may wait.
@@ -78,6 +78,7 @@ class Environment:
     scope: TaskScope
     letters: DeadLetterTopics
     image: Callable[[], MetadataImage]
+    channels: Channels
     pools: Pools
     creator_of: Callable[[TopicId], str] = lambda _: ""
     named_queue_of: Callable[[TopicId], NamedQueue | None] = lambda _: None
@@ -87,7 +88,6 @@ class Environment:
     was_paused: Callable[[], bool] = lambda: False
     may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False
     router: Router | None = None
-    first_unfinished: Callable[[str, TopicId, int, list[int]], Awaitable[int | None]] | None = None
     on_open: Callable[[QueuePartitionDriver], None] = lambda _: None
     on_worker_left: Callable[[str, bool], None] = lambda *_: None
     on_lease_request: Callable[[str, int], None] = lambda *_: None

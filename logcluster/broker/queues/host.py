@@ -9,6 +9,7 @@ from dataclasses import replace
 from itertools import zip_longest
 from typing import Final
 
+from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.queues import waiting
 from logcluster.broker.queues.budget import loaded_size_bytes
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
@@ -75,6 +76,7 @@ class LocalQueues:
         image: Callable[[], MetadataImage],
         policy_of: Callable[[str], QueuePolicy],
         states: QueueStates,
+        channels: Channels,
         clock: Clock,
         disk: DiskExecutor,
         random: Callable[[], float],
@@ -102,6 +104,7 @@ class LocalQueues:
             scope=self._scope,
             letters=letters,
             image=image,
+            channels=channels,
             pools=pools or Pools(clock),
             may_be_fenced=may_be_fenced,
             was_paused=was_paused,

@@ -196,12 +196,12 @@ class QueuePartitionDriver:
         core.set_gap(self._expiry.gap)
         self.reader.core, self.reader.charge = core, self._charge
         topic = environment.image().topics.get(replica.topic_id)
-        if self.order == "key" and topic is not None and topic.growths:
+        if self.order == "key" and topic is not None and topic.expansions:
             self.reader.gate = BoundaryGate(
                 self.name.group,
                 self.leadership,
                 environment,
-                topic.growths,
+                topic.expansions,
                 may_ask=self._may_cross_boundary,
                 on_open=self.reader.read_on,
             )

@@ -1,7 +1,7 @@
 """Confirms that a leader had not been replaced when a request arrived, which makes its end offset linearizable.
 
-It probes the voters and the electable followers, and `core.replication.witnesses` judges their responses. Each node has
-at most one probe in flight, which serves all partitions and all requests that arrived before it was sent.
+It probes the voters and the electable followers, and `core.replication.metadata_positions` judges their responses.
+Each node has at most one probe in flight, which serves all partitions and all requests that arrived before it was sent.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.raft.messages import ANY_DIRECTORY
-from logcluster.core.replication.witnesses import Witness, covers_all_commits, possible_successors
+from logcluster.core.replication.metadata_positions import MetadataPosition, covers_all_commits, possible_successors
 from logcluster.model.errors import NotLeaderOrFollower, Overloaded
 from logcluster.model.ids import Endpoint, TopicIdPartition
 from logcluster.rpc.channels import ChannelPool
@@ -32,12 +32,12 @@ RETRY_MS: Final = 100
 
 
 @dataclass(slots=True)
-class Inquiry:
+class ProbeRound:
     """The evidence for one request, shared by its partitions. Create it after the request has arrived."""
 
     first_probe: int | None = None
     deadline_ms: int = 0
-    witnesses: dict[int, Witness] = field(default_factory=dict)
+    positions: dict[int, MetadataPosition] = field(default_factory=dict)
     """The first response of each node. Later ones could keep ahead of this broker's metadata."""
 
 
@@ -46,7 +46,7 @@ class _Peer:
     is_probing: bool = False
     probe: int = -1
     """The number of the last probe that has ended. The other fields are its result."""
-    witness: Witness | None = None
+    position: MetadataPosition | None = None
     is_refused: bool = False
     was_closed: bool = False
 
@@ -88,34 +88,34 @@ class LeaderProofs:
         """See `MetadataPublisher`."""
         self._changed.notify()
 
-    async def confirm(self, leadership: Leadership, inquiry: Inquiry) -> None:
-        """Return once it is known that no later leader acknowledged a record before the inquiry. Cancellation: atomic.
+    async def confirm(self, leadership: Leadership, probes: ProbeRound) -> None:
+        """Return once it is known that no later leader acknowledged a record before this round. Cancellation: atomic.
 
         Raises:
             NotLeaderOrFollower: there is a later leader, or too few nodes have responded.
         """
         key = leadership.replica.topic_id_partition
-        if inquiry.first_probe is None:
-            inquiry.first_probe = self._probe_count
+        if probes.first_probe is None:
+            probes.first_probe = self._probe_count
         while not leadership.is_over:
-            image, witnesses = self._loader.image, inquiry.witnesses
+            image, positions = self._loader.image, probes.positions
             registration = image.partition(*key)
             if registration is None or registration.leader_epoch != leadership.leader_epoch:
                 break
-            ended = {node_id: peer for node_id, peer in self._peers.items() if peer.probe >= inquiry.first_probe}
+            ended = {node_id: peer for node_id, peer in self._peers.items() if peer.probe >= probes.first_probe}
             for node_id, peer in ended.items():
-                if peer.witness is not None:
-                    witnesses.setdefault(node_id, peer.witness)
-            rivals = possible_successors(image.offset, leadership.state.electable_followers, witnesses)
-            if not rivals or covers_all_commits(image.offset, witnesses.values()):
+                if peer.position is not None:
+                    positions.setdefault(node_id, peer.position)
+            rivals = possible_successors(image.offset, leadership.state.electable_followers, positions)
+            if not rivals or covers_all_commits(image.offset, positions.values()):
                 return
             now_ms = self._clock.monotonic_ms()
-            inquiry.deadline_ms = inquiry.deadline_ms or now_ms + TIMEOUT_MS
-            if now_ms >= inquiry.deadline_ms or self._may_be_replaced(key):
+            probes.deadline_ms = probes.deadline_ms or now_ms + TIMEOUT_MS
+            if now_ms >= probes.deadline_ms or self._may_be_replaced(key):
                 break
             if self._is_last_survivor(rivals, ended):
                 return
-            self._ask(rivals, witnesses)
+            self._ask(rivals, positions)
             await self._changed.wait(RETRY_MS)
         raise NotLeaderOrFollower(
             "the broker may no longer be the leader, so it does not know the end of the partition",
@@ -134,39 +134,39 @@ class LeaderProofs:
         is_quorum_down = 2 * len(down & voters.keys()) >= len(voters)
         return is_quorum_down and down.issuperset(rivals) and any(ended[node_id].was_closed for node_id in down)
 
-    def _ask(self, rivals: list[int], witnesses: Mapping[int, Witness]) -> None:
+    def _ask(self, rivals: list[int], positions: Mapping[int, MetadataPosition]) -> None:
         brokers = self._loader.image.brokers
         followers = {one: Endpoint(brokers[one].host, brokers[one].lane_port) for one in rivals if one in brokers}
         for node_id, endpoint in {**self._voters(), **followers}.items():
             peer = self._peers.setdefault(node_id, _Peer())
-            if node_id not in witnesses and not peer.is_probing and not self._scope.is_closed:
+            if node_id not in positions and not peer.is_probing and not self._scope.is_closed:
                 peer.is_probing = True
                 self._scope.spawn(self._probe(node_id, endpoint, peer), name="probe")
 
     async def _probe(self, node_id: int, endpoint: Endpoint, peer: _Peer) -> None:
-        number, witness, is_refused = self._probe_count, None, False
+        number, position, is_refused = self._probe_count, None, False
         self._probe_count += 1
         try:
             channel = self._channels.channel(endpoint)
             stub: controller_pb2_grpc.NodeServiceAsyncStub = controller_pb2_grpc.NodeServiceStub(channel)
             response = await stub.Probe(self._request, timeout=TIMEOUT_MS / 1000)
-            witness = _witness(response) if response.node_id == node_id else None
+            position = _position(response) if response.node_id == node_id else None
         except grpc.aio.AioRpcError as failure:
             is_refused, peer.was_closed = is_connection_refused(failure), channel.was_closed_by_peer
         except Overloaded:
             pass
-        peer.probe, peer.witness, peer.is_refused = number, witness, is_refused
+        peer.probe, peer.position, peer.is_refused = number, position, is_refused
         self._changed.notify()
-        if witness is None:
+        if position is None:
             await self._clock.sleep_ms(RETRY_MS)
         peer.is_probing = False
 
 
-def _witness(response: pb.ProbeResponse) -> Witness:
+def _position(response: pb.ProbeResponse) -> MetadataPosition:
     """A node of 0.14.0 reports zeros, and so shows only that this broker is not cut off from it."""
     disks = {voter.node_id: voter.directory_id or ANY_DIRECTORY for voter in response.voters.voters}
     is_voter = disks.get(response.node_id) in (ANY_DIRECTORY, response.directory_id)
-    return Witness(
+    return MetadataPosition(
         applied_offset=None if response.applied_offset < 0 else response.applied_offset,
         log_offset=response.log_offset if is_voter else None,
         voters=frozenset(disks),

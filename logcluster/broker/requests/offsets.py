@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from enum import Enum, auto
 from typing import NamedTuple
 
-from logcluster.broker.replication.leader_proofs import Inquiry
+from logcluster.broker.replication.leader_proofs import ProbeRound
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.reads import (
     find_by_timestamp,
@@ -61,7 +61,7 @@ class OffsetRequests:
         *,
         disk: DiskExecutor,
         access: Access,
-        confirm: Callable[[Leadership, Inquiry], Awaitable[None]] | None = None,
+        confirm: Callable[[Leadership, ProbeRound], Awaitable[None]] | None = None,
     ) -> None:
         self._confirm = confirm
         self._partitions = partitions
@@ -76,7 +76,7 @@ class OffsetRequests:
         *,
         leader_epoch: int | None = None,
         is_committed_only: bool = False,
-        inquiry: Inquiry | None = None,
+        probes: ProbeRound | None = None,
         as_of_ms: int | None = None,
     ) -> FoundOffset:
         """Find an offset by its position, or that of the first record at or after a time in ms. Cancellation: atomic.
@@ -84,7 +84,7 @@ class OffsetRequests:
         Args:
             leader_epoch: in which the caller believes; None: any.
             is_committed_only: look no further than the last stable offset.
-            inquiry: shared by the partitions of a request, so that they wait for other nodes only once.
+            probes: shared by the partitions of a request, so that they wait for other nodes only once.
             as_of_ms: the latest offset excludes the records that were stored after this time.
 
         Raises:
@@ -108,14 +108,14 @@ class OffsetRequests:
                 return FoundOffset(remote.end_offset - 1, None, remote.last_leader_epoch)
             offset = remote.end_offset
         elif wanted is Position.LATEST:
-            await self._confirm_end(leadership, inquiry)
+            await self._confirm_end(leadership, probes)
             offset = leadership.state.latest_offset()
             if is_committed_only:
                 offset = partition.replica.last_stable_offset
             if as_of_ms is not None:
                 offset = min(offset, log.append_times.end_as_of(as_of_ms))
         else:
-            found = await self._search(leadership, wanted, inquiry, is_committed_only=is_committed_only)
+            found = await self._search(leadership, wanted, probes, is_committed_only=is_committed_only)
             if found is None:
                 return FoundOffset()
             offset, timestamp_ms = found
@@ -125,7 +125,7 @@ class OffsetRequests:
         return FoundOffset(offset, timestamp_ms, leadership.leader_epoch if epoch is None else epoch)
 
     async def _search(
-        self, leadership: Leadership, wanted: Position | int, inquiry: Inquiry | None, *, is_committed_only: bool
+        self, leadership: Leadership, wanted: Position | int, probes: ProbeRound | None, *, is_committed_only: bool
     ) -> TimestampOffset | None:
         replica, high_watermark = leadership.replica, leadership.replica.high_watermark
         end_offset = replica.last_stable_offset if is_committed_only else high_watermark
@@ -136,13 +136,13 @@ class OffsetRequests:
         if found is None and high_watermark < leadership.state.epoch_start_offset:
             raise OffsetNotAvailable(high_watermark=high_watermark)
         if found is None or wanted is Position.MAX_TIMESTAMP:
-            await self._confirm_end(leadership, inquiry)
+            await self._confirm_end(leadership, probes)
         return found
 
-    async def _confirm_end(self, leadership: Leadership, inquiry: Inquiry | None) -> None:
+    async def _confirm_end(self, leadership: Leadership, probes: ProbeRound | None) -> None:
         """A reader that stops at the end of a replaced leader would miss acknowledged records."""
         if self._confirm is not None:
-            await self._confirm(leadership, inquiry or Inquiry())
+            await self._confirm(leadership, probes or ProbeRound())
 
     def end_of_epoch(
         self, caller: Caller, item: NamesPartition, epoch: int, *, leader_epoch: int | None = None

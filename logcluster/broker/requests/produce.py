@@ -32,7 +32,7 @@ from logcluster.broker.requests.transactional_batches import (
     check_transactional,
 )
 from logcluster.broker.requests.typed_records import NewRecords, ProducerSequence, fill_in_steps
-from logcluster.core.metadata.growths import is_outdated
+from logcluster.core.metadata.expansions import is_outdated
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.producer_budget import ProducerBudget
 from logcluster.model.caller import Caller
@@ -77,18 +77,21 @@ class ProduceHandler:
     """Serves produce requests. `close` abandons the batches that are not appended yet.
 
     Args:
+        image: returns the newest metadata.
         turns: the budget that all long-running work on this event loop shares.
         deep_check: validate every record of each batch, not only its header and checksum.
         joiner: adds partitions to transactions; if None, transactional batches are refused.
         refusals: tells coordinators of the transactional batches that are refused.
         new_logs: creates the files of many logs together; if None, the first batch of each log does.
         turn_end: see `AppendBatcher`.
+        may_be_replaced: see `Isolation.may_be_replaced`.
     """
 
     def __init__(  # noqa: PLR0913 - the services of a node
         self,
         partitions: PartitionFinder,
         *,
+        image: Callable[[], MetadataImage],
         clock: Clock,
         disk: DiskExecutor,
         turns: LoopBudget | None = None,
@@ -100,12 +103,12 @@ class ProduceHandler:
         new_logs: NewLogs | None = None,
         turn_end: TurnEnd | None = None,
         producers: ProducerBudget | None = None,
+        may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False,
     ) -> None:
         self._partitions = partitions
         self._new_logs = new_logs
-        self.may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False
-        """See `Isolation.may_be_replaced`."""
-        self.image: Callable[[], MetadataImage] | None = None
+        self._image = image
+        self._may_be_replaced = may_be_replaced
         self.is_held: Callable[[str], bool] = lambda _: False
         """See `LogTopics.is_held`."""
         self._joiner = joiner or TransactionJoiner(None, clock=clock)
@@ -213,7 +216,7 @@ class ProduceHandler:
         partition, header_filter, is_compacted, _ = target
         replica = partition.require_leader(batch.leader_epoch).replica
         batch.acks_all = acks_all = not replica.config.leader_acks_enable if call.acks_all is None else call.acks_all
-        if not acks_all and self.may_be_replaced(partition.topic_id_partition):
+        if not acks_all and self._may_be_replaced(partition.topic_id_partition):
             raise NotLeaderOrFollower("the leader is cut off from the other brokers, and would lose the records")
         batch.call = call
         batch.keys = KeyWatch() if is_compacted else None
@@ -263,11 +266,11 @@ class ProduceHandler:
 
     def _check_partition_count(self, batch: IncomingBatch, replica: Replica) -> None:
         """Refuse keys that were mapped for the other side of a boundary. The append checks the epoch again."""
-        topic = None if self.image is None else self.image().topics.get(replica.topic_id)
-        if topic is None or not topic.growths or batch.leader_epoch is None:
+        topic = self._image().topics.get(replica.topic_id)
+        if topic is None or not topic.expansions or batch.leader_epoch is None:
             return
         is_transactional = bool(batch.call.transactional_id)
-        if is_outdated(topic.growths, replica.index, batch.leader_epoch, batch.partition_count):
+        if is_outdated(topic.expansions, replica.index, batch.leader_epoch, batch.partition_count):
             # `holds` raises for a stale epoch or sequence: a late attempt of a `Send` must not be mapped again. In a
             # transaction, that error would be reported to the coordinator.
             if not (_is_retry(batch, replica) if is_transactional else replica.holds(batch.header)):

@@ -29,8 +29,8 @@ from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import PARTITIONS_PER_STEP, ControllerState
 from logcluster.core.controller.user_shares import remaining_topic_config_bytes, settings_refusal, topic_config_bytes
 from logcluster.core.metadata.config_keys import config_changes
+from logcluster.core.metadata.expansions import MARKED_PARTITIONS_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.core.metadata.growths import MARKED_PARTITIONS_MAX
 from logcluster.core.metadata.image import TopicImage
 from logcluster.core.metadata.inert_configs import check_flush_settings
 from logcluster.core.metadata.named_queues import check_changed_keys, check_leader_epoch, refuse_named_queue
@@ -39,7 +39,7 @@ from logcluster.core.metadata.records import (
     MetadataRecord,
     PartitionRecord,
     RemoveTopicRecord,
-    TopicGrowthRecord,
+    TopicExpansionRecord,
     TopicRecord,
 )
 from logcluster.core.metadata.registrations import BrokerRegistration, replica_hosts
@@ -399,7 +399,7 @@ class Topics:
         if not is_markable or self._state.image.feature_level < FEATURE_LEVEL_MAX:
             return
         former = [topic.partitions[index] for index in range(len(topic.partitions))]
-        yield TopicGrowthRecord(topic_id=topic.topic_id, leader_epochs=tuple(one.leader_epoch + 1 for one in former))
+        yield TopicExpansionRecord(topic_id=topic.topic_id, leader_epochs=tuple(one.leader_epoch + 1 for one in former))
         for partition in former:
             if partition.leader_id is not None:  # otherwise its next leader begins an epoch
                 yield replace(unchanged(partition, "partitions added"), leader_epoch=partition.leader_epoch + 1)

@@ -18,9 +18,9 @@ from typing import Final
 from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
+from logcluster.core.metadata.expansions import Expansion
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MIN
 from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY, OWNER_KEY, group_config_bytes
-from logcluster.core.metadata.growths import Growth
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
     BalanceRecord,
@@ -39,7 +39,7 @@ from logcluster.core.metadata.records import (
     RemoteLogRecord,
     RemoveTopicRecord,
     RightsRecord,
-    TopicGrowthRecord,
+    TopicExpansionRecord,
     TopicRecord,
     UnregisterBrokerRecord,
 )
@@ -67,7 +67,7 @@ class TopicImage:
     config: Mapping[str, str]
     remote_logs: ChunkedMap[RemoteLog] = field(default_factory=ChunkedMap)
     owner: str = ""
-    growths: tuple[Growth, ...] = ()
+    expansions: tuple[Expansion, ...] = ()
     """The times that partitions were added, oldest first."""
     inherited: Mapping[str, str] = field(default_factory=dict)
     """Derived: the cluster-wide defaults that apply wherever `config` has no value."""
@@ -352,13 +352,13 @@ class _TopicDraft:
     config: dict[str, str]
     remote_logs: ChunkedMapDraft[RemoteLog]
     owner: str
-    growths: tuple[Growth, ...] = ()
+    expansions: tuple[Expansion, ...] = ()
 
     def build(self, defaults: Mapping[str, str], letter_topics: frozenset[str]) -> TopicImage:
         return TopicImage(
             name=self.name,
             owner=self.owner,
-            growths=self.growths,
+            expansions=self.expansions,
             topic_id=self.topic_id,
             partitions=ChunkedMap.of(self.partitions),
             config=self.config,
@@ -428,7 +428,7 @@ class MetadataDraft:
                 self._put_partition(record)
             case RemoteLogRecord():
                 self._put_remote_log(record)
-            case TopicRecord() | TopicGrowthRecord() | RemoveTopicRecord():
+            case TopicRecord() | TopicExpansionRecord() | RemoveTopicRecord():
                 self._change_topic(record)
             case ConfigRecord() | GroupConfigRecord():
                 self._change_config(record)
@@ -544,7 +544,7 @@ class MetadataDraft:
                 raise InvariantViolation("a record refers to an existing topic", topic_id=topic_id.hex())
             partitions, remote_logs = ChunkedMapDraft(topic.partitions), ChunkedMapDraft(topic.remote_logs)
             draft = _TopicDraft(topic.name, topic_id, partitions, dict(topic.config), remote_logs, topic.owner)
-            draft.growths = topic.growths
+            draft.expansions = topic.expansions
             self._drafts[topic_id] = draft
         return draft
 
@@ -602,11 +602,11 @@ class MetadataDraft:
         if self._notes_changes:
             self._changes.remote_logs[TopicIdPartition(record.topic_id, record.partition)] = None
 
-    def _change_topic(self, record: TopicRecord | TopicGrowthRecord | RemoveTopicRecord) -> None:
+    def _change_topic(self, record: TopicRecord | TopicExpansionRecord | RemoveTopicRecord) -> None:
         if isinstance(record, TopicRecord):
             self._create_topic(record)
-        elif isinstance(record, TopicGrowthRecord):
-            self._draft(record.topic_id).growths += (record.leader_epochs,)
+        elif isinstance(record, TopicExpansionRecord):
+            self._draft(record.topic_id).expansions += (record.leader_epochs,)
         else:
             self._remove_topic(record.topic_id)
 

@@ -19,7 +19,7 @@ from logcluster.core.metadata.records import (
     ProducerIdsRecord,
     RegisterBrokerRecord,
     RemoteLogRecord,
-    TopicGrowthRecord,
+    TopicExpansionRecord,
     TopicRecord,
 )
 
@@ -96,8 +96,8 @@ def _topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
     yield TopicRecord(name=topic.name, topic_id=topic.topic_id, owner=topic.owner)
     for partition in topic.partitions.values():
         yield _partition_record(partition)
-    for growth in topic.growths:
-        yield TopicGrowthRecord(topic_id=topic.topic_id, leader_epochs=growth)
+    for expansion in topic.expansions:
+        yield TopicExpansionRecord(topic_id=topic.topic_id, leader_epochs=expansion)
     for index, remote_log in topic.remote_logs.items():
         yield RemoteLogRecord(topic_id=topic.topic_id, partition=index, remote_log=remote_log)
     for key, value in topic.config.items():

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from logcluster.core.metadata.balance_intents import BalanceIntents
-from logcluster.core.metadata.growths import Growth
+from logcluster.core.metadata.expansions import Expansion
 from logcluster.model.external import ExternalAddress
 from logcluster.model.ids import TopicId
 from logcluster.model.moves import PartitionMove
@@ -84,11 +84,11 @@ class TopicRecord:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TopicGrowthRecord:
-    """Partitions are added to a topic; see `core.metadata.growths`."""
+class TopicExpansionRecord:
+    """Partitions are added to a topic; see `core.metadata.expansions`."""
 
     topic_id: TopicId
-    leader_epochs: Growth
+    leader_epochs: Expansion
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -257,7 +257,7 @@ MetadataRecord = (
     | UnregisterBrokerRecord
     | BrokerChangeRecord
     | TopicRecord
-    | TopicGrowthRecord
+    | TopicExpansionRecord
     | RemoveTopicRecord
     | PartitionRecord
     | PartitionChangeRecord

@@ -228,7 +228,7 @@ async def test_sessions_go_on_when_a_topic_grows_or_is_made_anew(cluster: Cluste
                 while len(seen) < partition_count:
                     for answer in await asyncio.gather(*[worker.take() for worker in workers]):
                         for part, values in answer:
-                            # A growth begins a leader epoch, and these workers do not claim what they hold.
+                            # An expansion begins a leader epoch, and these workers do not claim what they hold.
                             if new := set(values) - ({b"one"} if value == b"six" else set()):
                                 seen.setdefault(part.partition, set()).update(new)
             assert set(map(frozenset, seen.values())) == {frozenset({value})}

@@ -9,6 +9,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.produce_call import NOT_APPENDED, IncomingBatch, Position
+from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.in_sync import LeaderSettings
@@ -35,7 +36,7 @@ class Broker:
         self.wall_ms = NOW_MS
         self.clock: Any = self
         self.partitions = {name: self._lead(name, overrides) for name, overrides in topics.items()}
-        self.handler = ProduceHandler(self, clock=self.clock, disk=InlineDisk(), access=Access())
+        self.handler = ProduceHandler(self, image=lambda: EMPTY, clock=self.clock, disk=InlineDisk(), access=Access())
 
     def now_ms(self) -> int:
         return self.wall_ms

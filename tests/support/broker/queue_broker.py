@@ -12,6 +12,7 @@ from dataclasses import replace
 from types import SimpleNamespace, TracebackType
 from typing import Any, Self, cast
 
+from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.queues.dead_letter_topics import DeadLetterTarget, DeadLetterTopics
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
@@ -239,6 +240,7 @@ class QueueBroker:
             image=lambda: self.image,
             policy_of=lambda _group: self.policy,
             states=self.keeper,
+            channels=cast(Channels, None),
             clock=self.clock,
             disk=self.disk,
             random=lambda: 0.5,

@@ -23,6 +23,7 @@ from logcluster.broker.requests.producers import ProducerIdRequests
 from logcluster.broker.requests.refused_batches import StoredBatches
 from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.client.fetching.chunk import Chunk
+from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.in_sync import LeaderSettings
@@ -108,7 +109,7 @@ class Broker:
         finder: Any = SimpleNamespace(partition=lambda *_: self.partition, partition_by_id=self._by_id)
         common: Any = {"clock": self.clock, "disk": InlineDisk(), "turns": LoopBudget()}
         joiner = TransactionJoiner(self.coordinator, clock=self.clock)
-        self.produce_handler = ProduceHandler(finder, joiner=joiner, **common, access=Access())
+        self.produce_handler = ProduceHandler(finder, image=lambda: EMPTY, joiner=joiner, **common, access=Access())
         self.data = DataServicer(
             produce=self.produce_handler,
             fetch=FetchHandler(finder, **common, access=Access()),

@@ -13,6 +13,7 @@ from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.offsets import OffsetRequests
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.producers import ProducerIdRequests
+from logcluster.core.metadata.image import EMPTY
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import InvalidRequest, InvalidRequiredAcks, NotLeaderOrFollower, UnknownTopicOrPartition
 from logcluster.runtime.clock import SystemClock
@@ -37,7 +38,7 @@ def servicer(turns: LoopBudget | None = None) -> DataServicer:
     turns = turns or LoopBudget()
     common: Any = {"clock": SystemClock(), "disk": InlineDisk(), "turns": turns}
     return DataServicer(
-        produce=ProduceHandler(finder, **common, access=Access()),
+        produce=ProduceHandler(finder, image=lambda: EMPTY, **common, access=Access()),
         fetch=FetchHandler(finder, **common, access=Access()),
         offsets=OffsetRequests(finder, disk=InlineDisk(), access=Access()),
         producer_ids=ProducerIdRequests(finder, access=Access()),

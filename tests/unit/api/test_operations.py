@@ -45,6 +45,7 @@ from logcluster.broker.requests.rights import RightsRequests
 from logcluster.broker.requests.routing import RoutingRequests
 from logcluster.broker.requests.schedules import ScheduleRequests
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
+from logcluster.core.metadata.image import EMPTY
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.sending import Sending
 from logcluster.messaging.transacting import Transacting
@@ -155,7 +156,7 @@ def servicers(access: Access) -> dict[str, Any]:
             transacting=Transacting(backend, topic=beyond, leases=beyond, timeout_ms_max=beyond),
         ),
         "DataService": DataServicer(
-            produce=ProduceHandler(beyond, clock=SystemClock(), **common),
+            produce=ProduceHandler(beyond, image=lambda: EMPTY, clock=SystemClock(), **common),
             fetch=FetchHandler(beyond, clock=SystemClock(), **common),
             offsets=OffsetRequests(beyond, **common),
             producer_ids=ProducerIdRequests(beyond, access=access),

@@ -14,6 +14,7 @@ from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.append_batcher import TOGETHER_SIZE_BYTES_MAX
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.produce_call import IncomingBatch
+from logcluster.core.metadata.image import EMPTY
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import (
     LogClusterError,
@@ -90,7 +91,9 @@ async def test_batches_of_one_turn_are_written_at_once(appends: Appends) -> None
 async def test_all_of_them_are_appended_before_the_turn_sends_anything() -> None:
     written: list[int] = []
     broker, turn_end = Broker(orders=ASYNC, others=ASYNC), TurnEnd()
-    handler = ProduceHandler(broker, clock=broker.clock, disk=InlineDisk(), turn_end=turn_end, access=Access())
+    handler = ProduceHandler(
+        broker, image=lambda: EMPTY, clock=broker.clock, disk=InlineDisk(), turn_end=turn_end, access=Access()
+    )
     turn_end.add(lambda: written.append(sum(one.log.log_end_offset for one in broker.partitions.values())))
     for topic in ("orders", "others", "orders"):
         call = handler.open(NOBODY, lambda *_: None, lambda: None, acks_all=True)

@@ -196,7 +196,7 @@ def test_partitions_are_added_and_never_taken(bench):
     for index, old in before.items():
         assert (after[index].replicas, after[index].leader_id) == (old.replicas, old.leader_id)
         assert after[index].leader_epoch == old.leader_epoch + 1
-    assert bench.image.topic_by_name("t").growths == (tuple(after[index].leader_epoch for index in before),)
+    assert bench.image.topic_by_name("t").expansions == (tuple(after[index].leader_epoch for index in before),)
     for count in (5, 4, 0):
         with pytest.raises(InvalidPartitions) as caught:
             bench.do(CreatePartitions(topic="t", partitions=count))

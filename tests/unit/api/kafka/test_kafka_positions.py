@@ -27,7 +27,7 @@ class Offsets:
         self.asked: list[Any] = []
 
     async def find(self, _caller: Any, item: Any, wanted: Any, **options: Any) -> FoundOffset:
-        del options["inquiry"]
+        del options["probes"]
         self.asked.append((item.topic, item.partition, wanted, *options.values()))
         if item.partition == 9:
             raise NotLeaderOrFollower

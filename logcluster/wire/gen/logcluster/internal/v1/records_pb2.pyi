@@ -73,7 +73,7 @@ class MetadataRecord(_message.Message):
     BALANCE_FIELD_NUMBER: _builtins.int
     NODE_SETTING_FIELD_NUMBER: _builtins.int
     REMOTE_LOG_FIELD_NUMBER: _builtins.int
-    TOPIC_GROWTH_FIELD_NUMBER: _builtins.int
+    TOPIC_EXPANSION_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def register_broker(self) -> Global___RegisterBrokerRecord: ...
     @_builtins.property
@@ -119,7 +119,7 @@ class MetadataRecord(_message.Message):
     @_builtins.property
     def remote_log(self) -> Global___RemoteLogRecord: ...
     @_builtins.property
-    def topic_growth(self) -> Global___TopicGrowthRecord: ...
+    def topic_expansion(self) -> Global___TopicExpansionRecord: ...
     def __init__(
         self,
         *,
@@ -145,20 +145,20 @@ class MetadataRecord(_message.Message):
         balance: Global___BalanceRecord | None = ...,
         node_setting: Global___NodeSettingRecord | None = ...,
         remote_log: Global___RemoteLogRecord | None = ...,
-        topic_growth: Global___TopicGrowthRecord | None = ...,
+        topic_expansion: Global___TopicExpansionRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "topic_growth", b"topic_growth", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "topic_expansion", b"topic_expansion", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "topic_growth", b"topic_growth", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "balance", b"balance", "blocked_certificate", b"blocked_certificate", "broker_change", b"broker_change", "cluster", b"cluster", "config", b"config", "feature_level", b"feature_level", "group_config", b"group_config", "no_op", b"no_op", "node_setting", b"node_setting", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "producer_ids", b"producer_ids", "quota", b"quota", "record", b"record", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "remove_user", b"remove_user", "topic", b"topic", "topic_expansion", b"topic_expansion", "unregister_broker", b"unregister_broker", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "unregister_broker", "broker_change", "topic", "remove_topic", "partition", "partition_change", "config", "producer_ids", "cluster", "no_op", "feature_level", "group_config", "user", "remove_user", "acl", "quota", "blocked_certificate", "partition_changes", "balance", "node_setting", "remote_log", "topic_growth"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "unregister_broker", "broker_change", "topic", "remove_topic", "partition", "partition_change", "config", "producer_ids", "cluster", "no_op", "feature_level", "group_config", "user", "remove_user", "acl", "quota", "blocked_certificate", "partition_changes", "balance", "node_setting", "remote_log", "topic_expansion"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
 Global___MetadataRecord: _TypeAlias = MetadataRecord  # noqa: Y015
 
 @_typing.final
-class TopicGrowthRecord(_message.Message):
+class TopicExpansionRecord(_message.Message):
     """Partitions are added to a topic. Written from feature level 5."""
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -182,7 +182,7 @@ class TopicGrowthRecord(_message.Message):
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___TopicGrowthRecord: _TypeAlias = TopicGrowthRecord  # noqa: Y015
+Global___TopicExpansionRecord: _TypeAlias = TopicExpansionRecord  # noqa: Y015
 
 @_typing.final
 class RemoteLogRecord(_message.Message):

@@ -10,22 +10,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
-Growth: TypeAlias = tuple[int, ...]
+Expansion: TypeAlias = tuple[int, ...]
 """The first leader epoch after the change, of each former partition. Its length is the former partition count."""
 
 MARKED_PARTITIONS_MAX: Final = 1_000
 """A larger topic gets no boundary, because so many new leaderships in one entry would stall the brokers."""
 
 
-def is_outdated(growths: Sequence[Growth], partition: int, leader_epoch: int, partition_count: int) -> bool:
+def is_outdated(expansions: Sequence[Expansion], partition: int, leader_epoch: int, partition_count: int) -> bool:
     """Whether a partition in this leader epoch is behind a boundary at which the topic outgrew `partition_count`."""
     return any(
-        len(growth) >= partition_count and partition < len(growth) and leader_epoch >= growth[partition]
-        for growth in growths
+        len(expansion) >= partition_count and partition < len(expansion) and leader_epoch >= expansion[partition]
+        for expansion in expansions
     )
 
 
-def count_after(growths: Sequence[Growth], former_count: int, current_count: int) -> int | None:
+def count_after(expansions: Sequence[Expansion], former_count: int, current_count: int) -> int | None:
     """Return the count that followed `former_count`, or None unless every broker gets the same result at any time."""
-    count = next((len(growth) for growth in growths if len(growth) > former_count), current_count)
+    count = next((len(expansion) for expansion in expansions if len(expansion) > former_count), current_count)
     return count if former_count < count <= MARKED_PARTITIONS_MAX else None
