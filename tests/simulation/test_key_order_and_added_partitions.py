@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from support.sim import backups
+from support.sim.tiered_cluster import play_tiered, values as large_values
 
 from logcluster.client.sending.partitioner import key_hash
 from logcluster.model.errors import InvalidPartitions
@@ -162,6 +163,29 @@ def test_the_boundary_survives_a_crash_and_the_wait_is_explained():
         assert stalls == [{"added-partitions"}, {"added-partitions"}, set()]
 
     backups.play(script)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_boundary_that_is_only_in_the_object_store_keeps_the_order(restarts):
+    values = large_values(6)
+
+    async def script(cluster):
+        client, node = cluster.client, cluster.world.nodes[0]
+        await cluster.create(partitions=2)
+        async with client.producer(compression="none", batch_size_bytes=2_048) as producer:
+            await send(producer, values[0])
+            await client.admin.create_partitions("t", 3)
+            for value in values[1:]:
+                await send(producer, value)
+        logs = [node.node.replicas.partition("t", index).replica.log for index in range(2)]
+        await cluster.wait(lambda: all(log.log_start_offset > len(KEYS) for log in logs), "tiering")
+        if restarts:
+            await node.stop()
+            node.start()
+            await asyncio.sleep(15)
+        await check_order(client, values)
+
+    play_tiered(script)
 
 
 async def grow_elsewhere(world, partitions):
