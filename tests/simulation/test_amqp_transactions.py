@@ -1,6 +1,9 @@
 """An AMQP transaction takes effect as a whole or not at all."""
 
 import asyncio
+import itertools
+import random
+from contextlib import suppress
 
 import pytest
 from pamqp.body import ContentBody
@@ -266,5 +269,49 @@ def test_a_rejection_belongs_to_its_transaction(via, fault, tmp_path, monkeypatc
         await scene.world.sleep_ms(10_000)
         found = [await drain(bob, name) for name in ("jobs", "results", "letters")]
         assert found == ([[1, 2], [], []] if fault == "before" else [[], [3], [1]])
+
+    script(tmp_path, monkeypatch)
+
+
+@pytest.mark.filterwarnings("ignore:coroutine 'Channel._finish' was never awaited")  # it dies with its process
+@pytest.mark.parametrize("seed", range(3))
+def test_a_crash_at_any_moment_repeats_no_commit(seed, tmp_path, monkeypatch):
+    rng, sizes, taken = random.Random(seed), list(range(1, 25)), []
+
+    async def work(scene, via):
+        while True:
+            with suppress(OSError):
+                ann = await transactional(scene, via)
+                for tag in itertools.count(1):
+                    if (size := await get(ann, "jobs", no_ack=False)) is None:
+                        return
+                    taken.append(size)
+                    ann.publish("results", size)
+                    await ann.call(Tx.CommitOk, Basic.Reject(tag, requeue=False), Tx.Commit())
+            via = (via + 1) % 3
+
+    @with_pools(brokers=3)
+    async def script(scene):
+        bob = await scene.connect("bob")
+        for name in ("results", "letters"):
+            await bob.declare(name)
+        await bob.declare("jobs", arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "letters"})
+        for size in sizes:
+            assert await bob.is_stored("jobs", size)
+        workers = asyncio.gather(*(work(scene, rng.randrange(3)) for _ in range(2)))
+        count = rng.randint(1, 12)
+        await scene.world.wait(lambda: len(taken) >= count, timeout_ms=5_000, what="some commits", poll_ms=1)
+        await scene.world.sleep_ms(rng.randint(0, 20))
+        victim = scene.nodes[rng.randrange(3)]
+        assert not workers.done()
+        victim.crash()
+        await scene.world.sleep_ms(rng.choice([500, 5_000]))
+        victim.start()
+        await workers
+        await scene.world.sleep_ms(40_000)
+        bob = await scene.connect("bob")
+        left, results, letters = [sorted(await drain(bob, name)) for name in ("jobs", "results", "letters")]
+        assert results == sorted(set(letters))  # a new leader can repeat a letter
+        assert sorted(left + results) == sizes
 
     script(tmp_path, monkeypatch)
