@@ -268,7 +268,7 @@ class StateRestore:
         return restored
 
     async def _import_subscriptions(self, translation: Translation) -> None:
-        """A pass of its own, because a coordinator takes a subscription and offsets in separate requests."""
+        """This is a separate pass, because a coordinator imports subscriptions and offsets in separate requests."""
         if (await Admin(self._context).upgrade_cluster(validate_only=True)).feature_level < FEATURE_LEVEL_MAX:
             return
         importer, codec = self._importer(GROUP_TOPIC), GroupRecordCodec()
