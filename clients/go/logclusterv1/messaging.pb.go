@@ -21,6 +21,68 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type BatchOutcome int32
+
+const (
+	BatchOutcome_BATCH_OUTCOME_UNSPECIFIED BatchOutcome = 0
+	// Final. All in-sync replicas have the records, except those in `failures`.
+	BatchOutcome_BATCH_OUTCOME_STORED BatchOutcome = 1
+	// Not final, and the records may be stored. Send the batch again unchanged, in a call without new
+	// batches, which it would delay. `error` says what it waits for.
+	BatchOutcome_BATCH_OUTCOME_PENDING BatchOutcome = 2
+	// Final. `error` applies to every record.
+	BatchOutcome_BATCH_OUTCOME_FAILED BatchOutcome = 3
+	// Final, and no attempt has stored the records, because the partition count has changed. Wait for
+	// the final results of all other batches. Then assign all unsent records again, in their order,
+	// with the response's layout. Never change the partition count at another time.
+	BatchOutcome_BATCH_OUTCOME_MISROUTED BatchOutcome = 4
+)
+
+// Enum value maps for BatchOutcome.
+var (
+	BatchOutcome_name = map[int32]string{
+		0: "BATCH_OUTCOME_UNSPECIFIED",
+		1: "BATCH_OUTCOME_STORED",
+		2: "BATCH_OUTCOME_PENDING",
+		3: "BATCH_OUTCOME_FAILED",
+		4: "BATCH_OUTCOME_MISROUTED",
+	}
+	BatchOutcome_value = map[string]int32{
+		"BATCH_OUTCOME_UNSPECIFIED": 0,
+		"BATCH_OUTCOME_STORED":      1,
+		"BATCH_OUTCOME_PENDING":     2,
+		"BATCH_OUTCOME_FAILED":      3,
+		"BATCH_OUTCOME_MISROUTED":   4,
+	}
+)
+
+func (x BatchOutcome) Enum() *BatchOutcome {
+	p := new(BatchOutcome)
+	*p = x
+	return p
+}
+
+func (x BatchOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (BatchOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_logcluster_v1_messaging_proto_enumTypes[0].Descriptor()
+}
+
+func (BatchOutcome) Type() protoreflect.EnumType {
+	return &file_logcluster_v1_messaging_proto_enumTypes[0]
+}
+
+func (x BatchOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use BatchOutcome.Descriptor instead.
+func (BatchOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{0}
+}
+
 type SettleAction int32
 
 const (
@@ -69,11 +131,11 @@ func (x SettleAction) String() string {
 }
 
 func (SettleAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_logcluster_v1_messaging_proto_enumTypes[0].Descriptor()
+	return file_logcluster_v1_messaging_proto_enumTypes[1].Descriptor()
 }
 
 func (SettleAction) Type() protoreflect.EnumType {
-	return &file_logcluster_v1_messaging_proto_enumTypes[0]
+	return &file_logcluster_v1_messaging_proto_enumTypes[1]
 }
 
 func (x SettleAction) Number() protoreflect.EnumNumber {
@@ -82,7 +144,7 @@ func (x SettleAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SettleAction.Descriptor instead.
 func (SettleAction) EnumDescriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{0}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{1}
 }
 
 type TransactOutcome int32
@@ -128,11 +190,11 @@ func (x TransactOutcome) String() string {
 }
 
 func (TransactOutcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_logcluster_v1_messaging_proto_enumTypes[1].Descriptor()
+	return file_logcluster_v1_messaging_proto_enumTypes[2].Descriptor()
 }
 
 func (TransactOutcome) Type() protoreflect.EnumType {
-	return &file_logcluster_v1_messaging_proto_enumTypes[1]
+	return &file_logcluster_v1_messaging_proto_enumTypes[2]
 }
 
 func (x TransactOutcome) Number() protoreflect.EnumNumber {
@@ -141,7 +203,7 @@ func (x TransactOutcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TransactOutcome.Descriptor instead.
 func (TransactOutcome) EnumDescriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{1}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{2}
 }
 
 type OutgoingRecord struct {
@@ -289,6 +351,7 @@ func (x *OpenProducerRequest) GetAbandonedToken() []byte {
 type OpenProducerResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         []byte                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	Layout        *TopicLayout           `protobuf:"bytes,2,opt,name=layout,proto3" json:"layout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -330,6 +393,520 @@ func (x *OpenProducerResponse) GetToken() []byte {
 	return nil
 }
 
+func (x *OpenProducerResponse) GetLayout() *TopicLayout {
+	if x != nil {
+		return x.Layout
+	}
+	return nil
+}
+
+// What a caller of SendBatches needs to form batches.
+type TopicLayout struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	PartitionCount int32                  `protobuf:"varint,1,opt,name=partition_count,json=partitionCount,proto3" json:"partition_count,omitempty"`
+	// The hash of a key: "murmur2", "crc32" or "fnv1a".
+	Partitioner string `protobuf:"bytes,2,opt,name=partitioner,proto3" json:"partitioner,omitempty"`
+	// Limits `EncodedRecords.data`. A record that is larger by itself cannot be stored.
+	MaxBatchBytes int32 `protobuf:"varint,3,opt,name=max_batch_bytes,json=maxBatchBytes,proto3" json:"max_batch_bytes,omitempty"`
+	// Limits the sum of a request's batches, unless it has only one. It follows the client's quota.
+	MaxRequestBytes int32 `protobuf:"varint,4,opt,name=max_request_bytes,json=maxRequestBytes,proto3" json:"max_request_bytes,omitempty"`
+	// The topic is compacted, so each record needs a key.
+	RequiresKey bool `protobuf:"varint,5,opt,name=requires_key,json=requiresKey,proto3" json:"requires_key,omitempty"`
+	// Partitions without a leader. Choose others for records without a key.
+	OfflinePartitions []int32 `protobuf:"varint,6,rep,packed,name=offline_partitions,json=offlinePartitions,proto3" json:"offline_partitions,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *TopicLayout) Reset() {
+	*x = TopicLayout{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TopicLayout) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TopicLayout) ProtoMessage() {}
+
+func (x *TopicLayout) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TopicLayout.ProtoReflect.Descriptor instead.
+func (*TopicLayout) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *TopicLayout) GetPartitionCount() int32 {
+	if x != nil {
+		return x.PartitionCount
+	}
+	return 0
+}
+
+func (x *TopicLayout) GetPartitioner() string {
+	if x != nil {
+		return x.Partitioner
+	}
+	return ""
+}
+
+func (x *TopicLayout) GetMaxBatchBytes() int32 {
+	if x != nil {
+		return x.MaxBatchBytes
+	}
+	return 0
+}
+
+func (x *TopicLayout) GetMaxRequestBytes() int32 {
+	if x != nil {
+		return x.MaxRequestBytes
+	}
+	return 0
+}
+
+func (x *TopicLayout) GetRequiresKey() bool {
+	if x != nil {
+		return x.RequiresKey
+	}
+	return false
+}
+
+func (x *TopicLayout) GetOfflinePartitions() []int32 {
+	if x != nil {
+		return x.OfflinePartitions
+	}
+	return nil
+}
+
+// Consecutive records of one partition.
+type EncodedRecords struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The uncompressed records of a Kafka v2 record batch, without the batch's header. In a request,
+	// their offset deltas count from 0.
+	Data  []byte `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	Count int32  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// What the timestamp deltas are added to. In a request, absent selects the broker's time.
+	BaseTimestampMs *int64 `protobuf:"varint,3,opt,name=base_timestamp_ms,json=baseTimestampMs,proto3,oneof" json:"base_timestamp_ms,omitempty"`
+	// Only in a request with a base timestamp: the highest timestamp.
+	MaxTimestampMs int64 `protobuf:"varint,4,opt,name=max_timestamp_ms,json=maxTimestampMs,proto3" json:"max_timestamp_ms,omitempty"`
+	// Only in a response: what the offset deltas are added to.
+	BaseOffset int64 `protobuf:"varint,5,opt,name=base_offset,json=baseOffset,proto3" json:"base_offset,omitempty"`
+	// Only in a response: every record has the base timestamp, whatever its delta.
+	IsAppendTime  bool `protobuf:"varint,6,opt,name=is_append_time,json=isAppendTime,proto3" json:"is_append_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EncodedRecords) Reset() {
+	*x = EncodedRecords{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EncodedRecords) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EncodedRecords) ProtoMessage() {}
+
+func (x *EncodedRecords) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EncodedRecords.ProtoReflect.Descriptor instead.
+func (*EncodedRecords) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EncodedRecords) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *EncodedRecords) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *EncodedRecords) GetBaseTimestampMs() int64 {
+	if x != nil && x.BaseTimestampMs != nil {
+		return *x.BaseTimestampMs
+	}
+	return 0
+}
+
+func (x *EncodedRecords) GetMaxTimestampMs() int64 {
+	if x != nil {
+		return x.MaxTimestampMs
+	}
+	return 0
+}
+
+func (x *EncodedRecords) GetBaseOffset() int64 {
+	if x != nil {
+		return x.BaseOffset
+	}
+	return 0
+}
+
+func (x *EncodedRecords) GetIsAppendTime() bool {
+	if x != nil {
+		return x.IsAppendTime
+	}
+	return false
+}
+
+type SendBatchesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	// From OpenProducer. It never changes, and may be in several calls at once.
+	Token []byte `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// At most 1,000, and 16 MiB in total.
+	Batches       []*OutgoingBatch `protobuf:"bytes,3,rep,name=batches,proto3" json:"batches,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SendBatchesRequest) Reset() {
+	*x = SendBatchesRequest{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SendBatchesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SendBatchesRequest) ProtoMessage() {}
+
+func (x *SendBatchesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SendBatchesRequest.ProtoReflect.Descriptor instead.
+func (*SendBatchesRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *SendBatchesRequest) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *SendBatchesRequest) GetToken() []byte {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
+func (x *SendBatchesRequest) GetBatches() []*OutgoingBatch {
+	if x != nil {
+		return x.Batches
+	}
+	return nil
+}
+
+// Each partition has two lanes: one for delayed records, and one for all others. A lane has at most
+// one batch whose result is not final.
+type OutgoingBatch struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Partition int32                  `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// From the lane's latest final result, or empty before the first. Together with `abandoned_count`,
+	// it identifies the batch, so never use the pair for different records.
+	LaneToken []byte `protobuf:"bytes,2,opt,name=lane_token,json=laneToken,proto3" json:"lane_token,omitempty"`
+	// How many batches the client has given up on since it received `lane_token`. They then cannot be
+	// appended after this one.
+	AbandonedCount int32 `protobuf:"varint,3,opt,name=abandoned_count,json=abandonedCount,proto3" json:"abandoned_count,omitempty"`
+	// Must be set if this batch has been sent before.
+	IsRetry bool `protobuf:"varint,4,opt,name=is_retry,json=isRetry,proto3" json:"is_retry,omitempty"`
+	// `TopicLayout.partition_count` when the records were assigned to the partition.
+	PartitionCount int32           `protobuf:"varint,5,opt,name=partition_count,json=partitionCount,proto3" json:"partition_count,omitempty"`
+	Records        *EncodedRecords `protobuf:"bytes,6,opt,name=records,proto3" json:"records,omitempty"`
+	// For delayed records: when each enters its topic, in Unix milliseconds. At most 1,000.
+	DeliverAtMs []int64 `protobuf:"varint,7,rep,packed,name=deliver_at_ms,json=deliverAtMs,proto3" json:"deliver_at_ms,omitempty"`
+	// Each record has the header `logcluster.message_id`, and is stored only if the partition has not
+	// stored that ID within the topic's `message.deduplication.ms`. At most 1,000 records.
+	HasMessageIds bool `protobuf:"varint,8,opt,name=has_message_ids,json=hasMessageIds,proto3" json:"has_message_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OutgoingBatch) Reset() {
+	*x = OutgoingBatch{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OutgoingBatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OutgoingBatch) ProtoMessage() {}
+
+func (x *OutgoingBatch) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OutgoingBatch.ProtoReflect.Descriptor instead.
+func (*OutgoingBatch) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *OutgoingBatch) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *OutgoingBatch) GetLaneToken() []byte {
+	if x != nil {
+		return x.LaneToken
+	}
+	return nil
+}
+
+func (x *OutgoingBatch) GetAbandonedCount() int32 {
+	if x != nil {
+		return x.AbandonedCount
+	}
+	return 0
+}
+
+func (x *OutgoingBatch) GetIsRetry() bool {
+	if x != nil {
+		return x.IsRetry
+	}
+	return false
+}
+
+func (x *OutgoingBatch) GetPartitionCount() int32 {
+	if x != nil {
+		return x.PartitionCount
+	}
+	return 0
+}
+
+func (x *OutgoingBatch) GetRecords() *EncodedRecords {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *OutgoingBatch) GetDeliverAtMs() []int64 {
+	if x != nil {
+		return x.DeliverAtMs
+	}
+	return nil
+}
+
+func (x *OutgoingBatch) GetHasMessageIds() bool {
+	if x != nil {
+		return x.HasMessageIds
+	}
+	return false
+}
+
+// The broker responds when all batches have a final result, soon after some have one and the others
+// make no progress, or shortly before the deadline.
+type SendBatchesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of the batches.
+	Results []*BatchResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	Layout  *TopicLayout   `protobuf:"bytes,2,opt,name=layout,proto3" json:"layout,omitempty"`
+	// If not 0, the client has exceeded its quota and must wait this long before its next call.
+	ThrottleMs    int32 `protobuf:"varint,3,opt,name=throttle_ms,json=throttleMs,proto3" json:"throttle_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SendBatchesResponse) Reset() {
+	*x = SendBatchesResponse{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SendBatchesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SendBatchesResponse) ProtoMessage() {}
+
+func (x *SendBatchesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SendBatchesResponse.ProtoReflect.Descriptor instead.
+func (*SendBatchesResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *SendBatchesResponse) GetResults() []*BatchResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
+func (x *SendBatchesResponse) GetLayout() *TopicLayout {
+	if x != nil {
+		return x.Layout
+	}
+	return nil
+}
+
+func (x *SendBatchesResponse) GetThrottleMs() int32 {
+	if x != nil {
+		return x.ThrottleMs
+	}
+	return 0
+}
+
+type BatchResult struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Outcome BatchOutcome           `protobuf:"varint,1,opt,name=outcome,proto3,enum=logcluster.v1.BatchOutcome" json:"outcome,omitempty"`
+	// With a final outcome: for the lane's next batch.
+	LaneToken []byte `protobuf:"bytes,2,opt,name=lane_token,json=laneToken,proto3" json:"lane_token,omitempty"`
+	// The offset of the first record, which the others follow. -1 for delayed records.
+	BaseOffset int64        `protobuf:"varint,3,opt,name=base_offset,json=baseOffset,proto3" json:"base_offset,omitempty"`
+	Error      *ErrorDetail `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// With message IDs, these replace `base_offset`: one entry for each record.
+	Stored []*StoredRecord `protobuf:"bytes,5,rep,name=stored,proto3" json:"stored,omitempty"`
+	// Single records that were refused. Their indexes count within the batch. Only delayed records and
+	// those with message IDs fail singly.
+	Failures      []*SendFailure `protobuf:"bytes,6,rep,name=failures,proto3" json:"failures,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchResult) Reset() {
+	*x = BatchResult{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchResult) ProtoMessage() {}
+
+func (x *BatchResult) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchResult.ProtoReflect.Descriptor instead.
+func (*BatchResult) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *BatchResult) GetOutcome() BatchOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return BatchOutcome_BATCH_OUTCOME_UNSPECIFIED
+}
+
+func (x *BatchResult) GetLaneToken() []byte {
+	if x != nil {
+		return x.LaneToken
+	}
+	return nil
+}
+
+func (x *BatchResult) GetBaseOffset() int64 {
+	if x != nil {
+		return x.BaseOffset
+	}
+	return 0
+}
+
+func (x *BatchResult) GetError() *ErrorDetail {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
+func (x *BatchResult) GetStored() []*StoredRecord {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
+func (x *BatchResult) GetFailures() []*SendFailure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
 type SendRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Topic string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
@@ -349,7 +926,7 @@ type SendRequest struct {
 
 func (x *SendRequest) Reset() {
 	*x = SendRequest{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[3]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -361,7 +938,7 @@ func (x *SendRequest) String() string {
 func (*SendRequest) ProtoMessage() {}
 
 func (x *SendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[3]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -374,7 +951,7 @@ func (x *SendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendRequest.ProtoReflect.Descriptor instead.
 func (*SendRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{3}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SendRequest) GetTopic() string {
@@ -433,7 +1010,7 @@ type SendResponse struct {
 
 func (x *SendResponse) Reset() {
 	*x = SendResponse{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[4]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -445,7 +1022,7 @@ func (x *SendResponse) String() string {
 func (*SendResponse) ProtoMessage() {}
 
 func (x *SendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[4]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -458,7 +1035,7 @@ func (x *SendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendResponse.ProtoReflect.Descriptor instead.
 func (*SendResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{4}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SendResponse) GetToken() []byte {
@@ -514,7 +1091,7 @@ type SendFailure struct {
 
 func (x *SendFailure) Reset() {
 	*x = SendFailure{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[5]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -526,7 +1103,7 @@ func (x *SendFailure) String() string {
 func (*SendFailure) ProtoMessage() {}
 
 func (x *SendFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[5]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -539,7 +1116,7 @@ func (x *SendFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendFailure.ProtoReflect.Descriptor instead.
 func (*SendFailure) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{5}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SendFailure) GetIndexes() []int32 {
@@ -567,14 +1144,22 @@ type SubscribeRequest struct {
 	// if the topic has been replaced.
 	Acknowledgements []*Acknowledgement `protobuf:"bytes,2,rep,name=acknowledgements,proto3" json:"acknowledgements,omitempty"`
 	// Answers `recall`, together with the acknowledgements of everything that was processed.
-	Recalled      bool `protobuf:"varint,3,opt,name=recalled,proto3" json:"recalled,omitempty"`
+	Recalled bool `protobuf:"varint,3,opt,name=recalled,proto3" json:"recalled,omitempty"`
+	// The longest time that the application has recently needed to finish a record or batch. The
+	// member's rebalance timeout grows to twice as much, so that slow members do not evict each other.
+	// 0 leaves it unchanged.
+	SlowestMs int32 `protobuf:"varint,4,opt,name=slowest_ms,json=slowestMs,proto3" json:"slowest_ms,omitempty"`
+	// Set in every message for as long as the application is still working on records of an earlier
+	// stream, and can take no others. Such a stream only takes over a membership that still exists.
+	// Otherwise, it is accepted without partitions, and joins the group after a message without this.
+	IsBusy        bool `protobuf:"varint,5,opt,name=is_busy,json=isBusy,proto3" json:"is_busy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubscribeRequest) Reset() {
 	*x = SubscribeRequest{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[6]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +1171,7 @@ func (x *SubscribeRequest) String() string {
 func (*SubscribeRequest) ProtoMessage() {}
 
 func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[6]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +1184,7 @@ func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
 func (*SubscribeRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{6}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SubscribeRequest) GetOptions() *SubscribeOptions {
@@ -623,6 +1208,20 @@ func (x *SubscribeRequest) GetRecalled() bool {
 	return false
 }
 
+func (x *SubscribeRequest) GetSlowestMs() int32 {
+	if x != nil {
+		return x.SlowestMs
+	}
+	return 0
+}
+
+func (x *SubscribeRequest) GetIsBusy() bool {
+	if x != nil {
+		return x.IsBusy
+	}
+	return false
+}
+
 type SubscribeOptions struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Topics []string               `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
@@ -641,19 +1240,24 @@ type SubscribeOptions struct {
 	Start isSubscribeOptions_Start `protobuf_oneof:"start"`
 	// Only without a group, and for one topic. If empty, all partitions are read, including new ones.
 	Partitions []int32 `protobuf:"varint,7,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
-	// The broker pauses while so many records, or 4 MiB, are unacknowledged. 0 selects 2,000. At most
-	// 100,000.
+	// The broker pauses while so many records, or 4 MiB, are unacknowledged. At most 100,000. 0 selects
+	// 2,000, or with `encoded`, only the limit in bytes. A partition whose records stay unacknowledged
+	// leaves room for the others.
 	MaxUnacknowledged int32 `protobuf:"varint,8,opt,name=max_unacknowledged,json=maxUnacknowledged,proto3" json:"max_unacknowledged,omitempty"`
 	// Continue at the first remaining record if unread ones were deleted, for example by retention.
 	// Otherwise, the stream ends with OffsetOutOfRange.
-	SkipDeleted   bool `protobuf:"varint,9,opt,name=skip_deleted,json=skipDeleted,proto3" json:"skip_deleted,omitempty"`
+	SkipDeleted bool `protobuf:"varint,9,opt,name=skip_deleted,json=skipDeleted,proto3" json:"skip_deleted,omitempty"`
+	// Deliver `PartitionRecords.batches` instead of `records`. That costs the broker far less.
+	Encoded bool `protobuf:"varint,10,opt,name=encoded,proto3" json:"encoded,omitempty"`
+	// Names the process for operators, for example "HOST:PID". At most 255 bytes.
+	Process       string `protobuf:"bytes,11,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubscribeOptions) Reset() {
 	*x = SubscribeOptions{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[7]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -665,7 +1269,7 @@ func (x *SubscribeOptions) String() string {
 func (*SubscribeOptions) ProtoMessage() {}
 
 func (x *SubscribeOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[7]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -678,7 +1282,7 @@ func (x *SubscribeOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeOptions.ProtoReflect.Descriptor instead.
 func (*SubscribeOptions) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{7}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SubscribeOptions) GetTopics() []string {
@@ -757,6 +1361,20 @@ func (x *SubscribeOptions) GetSkipDeleted() bool {
 	return false
 }
 
+func (x *SubscribeOptions) GetEncoded() bool {
+	if x != nil {
+		return x.Encoded
+	}
+	return false
+}
+
+func (x *SubscribeOptions) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
+}
+
 type isSubscribeOptions_Start interface {
 	isSubscribeOptions_Start()
 }
@@ -788,15 +1406,17 @@ type Acknowledgement struct {
 	Topic     string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
 	Partition int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
 	// From the PartitionRecords that contained the record.
-	Cursor        []byte `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	Offset        int64  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	Cursor []byte `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Offset int64  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	// Only in `positions`: see `PartitionRecords.pass_id`.
+	PassId        string `protobuf:"bytes,5,opt,name=pass_id,json=passId,proto3" json:"pass_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Acknowledgement) Reset() {
 	*x = Acknowledgement{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[8]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -808,7 +1428,7 @@ func (x *Acknowledgement) String() string {
 func (*Acknowledgement) ProtoMessage() {}
 
 func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[8]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -821,7 +1441,7 @@ func (x *Acknowledgement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acknowledgement.ProtoReflect.Descriptor instead.
 func (*Acknowledgement) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{8}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Acknowledgement) GetTopic() string {
@@ -852,6 +1472,13 @@ func (x *Acknowledgement) GetOffset() int64 {
 	return 0
 }
 
+func (x *Acknowledgement) GetPassId() string {
+	if x != nil {
+		return x.PassId
+	}
+	return ""
+}
+
 // The broker sends a message, which may be empty, at least every second. The first one means that
 // the subscription is accepted and, without a group, that its start is fixed.
 type SubscribeResponse struct {
@@ -862,14 +1489,16 @@ type SubscribeResponse struct {
 	// The group is moving partitions. Discard all records that the application has not taken, wait
 	// until it has finished the others, and send `recalled`. No records arrive until then. Afterwards,
 	// the partitions that stay continue after their acknowledgements.
-	Recall        bool `protobuf:"varint,3,opt,name=recall,proto3" json:"recall,omitempty"`
+	Recall bool `protobuf:"varint,3,opt,name=recall,proto3" json:"recall,omitempty"`
+	// With `recall`: how long the client has to answer, before the group removes it.
+	RecallMs      int32 `protobuf:"varint,4,opt,name=recall_ms,json=recallMs,proto3" json:"recall_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SubscribeResponse) Reset() {
 	*x = SubscribeResponse{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[9]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +1510,7 @@ func (x *SubscribeResponse) String() string {
 func (*SubscribeResponse) ProtoMessage() {}
 
 func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[9]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +1523,7 @@ func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubscribeResponse.ProtoReflect.Descriptor instead.
 func (*SubscribeResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{9}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SubscribeResponse) GetPositions() []*Acknowledgement {
@@ -918,19 +1547,32 @@ func (x *SubscribeResponse) GetRecall() bool {
 	return false
 }
 
+func (x *SubscribeResponse) GetRecallMs() int32 {
+	if x != nil {
+		return x.RecallMs
+	}
+	return 0
+}
+
 type PartitionRecords struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Topic         string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	Partition     int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
-	Cursor        []byte                 `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
-	Records       []*Record              `protobuf:"bytes,4,rep,name=records,proto3" json:"records,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Topic     string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Partition int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	Cursor    []byte                 `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Records   []*Record              `protobuf:"bytes,4,rep,name=records,proto3" json:"records,omitempty"`
+	// With `encoded`. They contain no aborted or expired records. Skip those below `first_offset`.
+	Batches     []*EncodedRecords `protobuf:"bytes,5,rep,name=batches,proto3" json:"batches,omitempty"`
+	FirstOffset int64             `protobuf:"varint,6,opt,name=first_offset,json=firstOffset,proto3" json:"first_offset,omitempty"`
+	// While this stays the same, also across streams, an offset identifies the same delivery. A client
+	// that still holds a record, or has finished it, can therefore ignore its redelivery.
+	PassId        string `protobuf:"bytes,7,opt,name=pass_id,json=passId,proto3" json:"pass_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PartitionRecords) Reset() {
 	*x = PartitionRecords{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[10]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -942,7 +1584,7 @@ func (x *PartitionRecords) String() string {
 func (*PartitionRecords) ProtoMessage() {}
 
 func (x *PartitionRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[10]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -955,7 +1597,7 @@ func (x *PartitionRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionRecords.ProtoReflect.Descriptor instead.
 func (*PartitionRecords) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{10}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PartitionRecords) GetTopic() string {
@@ -986,6 +1628,27 @@ func (x *PartitionRecords) GetRecords() []*Record {
 	return nil
 }
 
+func (x *PartitionRecords) GetBatches() []*EncodedRecords {
+	if x != nil {
+		return x.Batches
+	}
+	return nil
+}
+
+func (x *PartitionRecords) GetFirstOffset() int64 {
+	if x != nil {
+		return x.FirstOffset
+	}
+	return 0
+}
+
+func (x *PartitionRecords) GetPassId() string {
+	if x != nil {
+		return x.PassId
+	}
+	return ""
+}
+
 type ReceiveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
@@ -999,14 +1662,16 @@ type ReceiveRequest struct {
 	// A new random ID for each call, repeated in its retries.
 	AttemptId string `protobuf:"bytes,6,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	// Must be set if this `attempt_id` has been sent before.
-	IsRetry       bool `protobuf:"varint,7,opt,name=is_retry,json=isRetry,proto3" json:"is_retry,omitempty"`
+	IsRetry bool `protobuf:"varint,7,opt,name=is_retry,json=isRetry,proto3" json:"is_retry,omitempty"`
+	// If set, operators see the worker until it has made no call for a while.
+	Worker        *WorkerInfo `protobuf:"bytes,8,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReceiveRequest) Reset() {
 	*x = ReceiveRequest{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[11]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1018,7 +1683,7 @@ func (x *ReceiveRequest) String() string {
 func (*ReceiveRequest) ProtoMessage() {}
 
 func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[11]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1031,7 +1696,7 @@ func (x *ReceiveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{11}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReceiveRequest) GetGroup() string {
@@ -1083,18 +1748,101 @@ func (x *ReceiveRequest) GetIsRetry() bool {
 	return false
 }
 
+func (x *ReceiveRequest) GetWorker() *WorkerInfo {
+	if x != nil {
+		return x.Worker
+	}
+	return nil
+}
+
+type WorkerInfo struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A random ID that the worker generates once. At most 64 bytes.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Names the process, for example "HOST:PID". At most 255 bytes.
+	Process     string `protobuf:"bytes,2,opt,name=process,proto3" json:"process,omitempty"`
+	Concurrency int32  `protobuf:"varint,3,opt,name=concurrency,proto3" json:"concurrency,omitempty"`
+	// The worker's own time limit for a job, or 0.
+	TimeLimitMs   int64 `protobuf:"varint,4,opt,name=time_limit_ms,json=timeLimitMs,proto3" json:"time_limit_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerInfo) Reset() {
+	*x = WorkerInfo{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerInfo) ProtoMessage() {}
+
+func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerInfo.ProtoReflect.Descriptor instead.
+func (*WorkerInfo) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *WorkerInfo) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *WorkerInfo) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
+}
+
+func (x *WorkerInfo) GetConcurrency() int32 {
+	if x != nil {
+		return x.Concurrency
+	}
+	return 0
+}
+
+func (x *WorkerInfo) GetTimeLimitMs() int64 {
+	if x != nil {
+		return x.TimeLimitMs
+	}
+	return 0
+}
+
 type ReceiveResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Leases []*RecordLease         `protobuf:"bytes,1,rep,name=leases,proto3" json:"leases,omitempty"`
 	// The duration of these leases. Extend them well before it ends.
-	LeaseMs       int32 `protobuf:"varint,2,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	LeaseMs int32 `protobuf:"varint,2,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
+	// If not 0, the queue's policy fails a delivery that lasts longer, whatever its extensions.
+	TimeLimitMs int64 `protobuf:"varint,3,opt,name=time_limit_ms,json=timeLimitMs,proto3" json:"time_limit_ms,omitempty"`
+	// Whether the worker may lease more records than it can start at once. It may not if a crash
+	// would harm the waiting ones, for example because these records have crashed workers before.
+	MayPrefetch   bool `protobuf:"varint,4,opt,name=may_prefetch,json=mayPrefetch,proto3" json:"may_prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReceiveResponse) Reset() {
 	*x = ReceiveResponse{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[12]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1854,7 @@ func (x *ReceiveResponse) String() string {
 func (*ReceiveResponse) ProtoMessage() {}
 
 func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[12]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1867,7 @@ func (x *ReceiveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveResponse.ProtoReflect.Descriptor instead.
 func (*ReceiveResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{12}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReceiveResponse) GetLeases() []*RecordLease {
@@ -1136,19 +1884,35 @@ func (x *ReceiveResponse) GetLeaseMs() int32 {
 	return 0
 }
 
+func (x *ReceiveResponse) GetTimeLimitMs() int64 {
+	if x != nil {
+		return x.TimeLimitMs
+	}
+	return 0
+}
+
+func (x *ReceiveResponse) GetMayPrefetch() bool {
+	if x != nil {
+		return x.MayPrefetch
+	}
+	return false
+}
+
 type SettleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Topic string                 `protobuf:"bytes,2,opt,name=topic,proto3" json:"topic,omitempty"`
 	// At most 1,000.
-	Actions       []*ReceiptAction `protobuf:"bytes,3,rep,name=actions,proto3" json:"actions,omitempty"`
+	Actions []*ReceiptAction `protobuf:"bytes,3,rep,name=actions,proto3" json:"actions,omitempty"`
+	// As in ReceiveRequest.
+	Worker        *WorkerInfo `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SettleRequest) Reset() {
 	*x = SettleRequest{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[13]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1160,7 +1924,7 @@ func (x *SettleRequest) String() string {
 func (*SettleRequest) ProtoMessage() {}
 
 func (x *SettleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[13]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1173,7 +1937,7 @@ func (x *SettleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleRequest.ProtoReflect.Descriptor instead.
 func (*SettleRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{13}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SettleRequest) GetGroup() string {
@@ -1197,6 +1961,13 @@ func (x *SettleRequest) GetActions() []*ReceiptAction {
 	return nil
 }
 
+func (x *SettleRequest) GetWorker() *WorkerInfo {
+	if x != nil {
+		return x.Worker
+	}
+	return nil
+}
+
 type ReceiptAction struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Receipt string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
@@ -1204,14 +1975,16 @@ type ReceiptAction struct {
 	DelayMs *int64                 `protobuf:"varint,3,opt,name=delay_ms,json=delayMs,proto3,oneof" json:"delay_ms,omitempty"`
 	// Why the delivery has failed. Long text is shortened. `NAME: TEXT` selects the queue's rule for
 	// the error NAME.
-	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The stack of the failure, for the dead letter. It is shortened to 8 KiB.
+	Traceback     string `protobuf:"bytes,5,opt,name=traceback,proto3" json:"traceback,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReceiptAction) Reset() {
 	*x = ReceiptAction{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[14]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1996,7 @@ func (x *ReceiptAction) String() string {
 func (*ReceiptAction) ProtoMessage() {}
 
 func (x *ReceiptAction) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[14]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +2009,7 @@ func (x *ReceiptAction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiptAction.ProtoReflect.Descriptor instead.
 func (*ReceiptAction) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{14}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReceiptAction) GetReceipt() string {
@@ -1267,6 +2040,13 @@ func (x *ReceiptAction) GetReason() string {
 	return ""
 }
 
+func (x *ReceiptAction) GetTraceback() string {
+	if x != nil {
+		return x.Traceback
+	}
+	return ""
+}
+
 type SettleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the order of the actions. A repeated action gets DONE or, if it has ended the record, FINISHED.
@@ -1277,7 +2057,7 @@ type SettleResponse struct {
 
 func (x *SettleResponse) Reset() {
 	*x = SettleResponse{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[15]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1289,7 +2069,7 @@ func (x *SettleResponse) String() string {
 func (*SettleResponse) ProtoMessage() {}
 
 func (x *SettleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[15]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1302,7 +2082,7 @@ func (x *SettleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleResponse.ProtoReflect.Descriptor instead.
 func (*SettleResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{15}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SettleResponse) GetOutcomes() []ReceiptOutcome {
@@ -1340,7 +2120,7 @@ type TransactRequest struct {
 
 func (x *TransactRequest) Reset() {
 	*x = TransactRequest{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[16]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1352,7 +2132,7 @@ func (x *TransactRequest) String() string {
 func (*TransactRequest) ProtoMessage() {}
 
 func (x *TransactRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[16]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1365,7 +2145,7 @@ func (x *TransactRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactRequest.ProtoReflect.Descriptor instead.
 func (*TransactRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{16}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TransactRequest) GetToken() []byte {
@@ -1420,7 +2200,7 @@ type TopicRecords struct {
 
 func (x *TopicRecords) Reset() {
 	*x = TopicRecords{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[17]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1432,7 +2212,7 @@ func (x *TopicRecords) String() string {
 func (*TopicRecords) ProtoMessage() {}
 
 func (x *TopicRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[17]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1445,7 +2225,7 @@ func (x *TopicRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicRecords.ProtoReflect.Descriptor instead.
 func (*TopicRecords) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{17}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TopicRecords) GetTopic() string {
@@ -1473,7 +2253,7 @@ type QueueReceipt struct {
 
 func (x *QueueReceipt) Reset() {
 	*x = QueueReceipt{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[18]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +2265,7 @@ func (x *QueueReceipt) String() string {
 func (*QueueReceipt) ProtoMessage() {}
 
 func (x *QueueReceipt) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[18]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +2278,7 @@ func (x *QueueReceipt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueReceipt.ProtoReflect.Descriptor instead.
 func (*QueueReceipt) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{18}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *QueueReceipt) GetGroup() string {
@@ -1534,7 +2314,7 @@ type TransactResponse struct {
 
 func (x *TransactResponse) Reset() {
 	*x = TransactResponse{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[19]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +2326,7 @@ func (x *TransactResponse) String() string {
 func (*TransactResponse) ProtoMessage() {}
 
 func (x *TransactResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[19]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +2339,7 @@ func (x *TransactResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactResponse.ProtoReflect.Descriptor instead.
 func (*TransactResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{19}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TransactResponse) GetToken() []byte {
@@ -1583,6 +2363,426 @@ func (x *TransactResponse) GetError() *ErrorDetail {
 	return nil
 }
 
+type CreateTopicRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// 0 selects the cluster's default.
+	Partitions int32 `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	// 0 selects the cluster's default.
+	ReplicationFactor int32             `protobuf:"varint,3,opt,name=replication_factor,json=replicationFactor,proto3" json:"replication_factor,omitempty"`
+	Config            map[string]string `protobuf:"bytes,4,rep,name=config,proto3" json:"config,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Describe an existing topic of this name, unchanged, instead of failing with TopicAlreadyExists.
+	ExistOk bool `protobuf:"varint,5,opt,name=exist_ok,json=existOk,proto3" json:"exist_ok,omitempty"`
+	// Must be set if an earlier attempt may have created the topic.
+	IsRetry       bool `protobuf:"varint,6,opt,name=is_retry,json=isRetry,proto3" json:"is_retry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateTopicRequest) Reset() {
+	*x = CreateTopicRequest{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateTopicRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateTopicRequest) ProtoMessage() {}
+
+func (x *CreateTopicRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateTopicRequest.ProtoReflect.Descriptor instead.
+func (*CreateTopicRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *CreateTopicRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CreateTopicRequest) GetPartitions() int32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return 0
+}
+
+func (x *CreateTopicRequest) GetReplicationFactor() int32 {
+	if x != nil {
+		return x.ReplicationFactor
+	}
+	return 0
+}
+
+func (x *CreateTopicRequest) GetConfig() map[string]string {
+	if x != nil {
+		return x.Config
+	}
+	return nil
+}
+
+func (x *CreateTopicRequest) GetExistOk() bool {
+	if x != nil {
+		return x.ExistOk
+	}
+	return false
+}
+
+func (x *CreateTopicRequest) GetIsRetry() bool {
+	if x != nil {
+		return x.IsRetry
+	}
+	return false
+}
+
+type DescribeTopicRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeTopicRequest) Reset() {
+	*x = DescribeTopicRequest{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeTopicRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeTopicRequest) ProtoMessage() {}
+
+func (x *DescribeTopicRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeTopicRequest.ProtoReflect.Descriptor instead.
+func (*DescribeTopicRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *DescribeTopicRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type TopicInfo struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Partitions []*PartitionInfo       `protobuf:"bytes,2,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// The effective settings. Empty if the caller may not see them.
+	Config        map[string]string `protobuf:"bytes,3,rep,name=config,proto3" json:"config,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TopicInfo) Reset() {
+	*x = TopicInfo{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TopicInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TopicInfo) ProtoMessage() {}
+
+func (x *TopicInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TopicInfo.ProtoReflect.Descriptor instead.
+func (*TopicInfo) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *TopicInfo) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TopicInfo) GetPartitions() []*PartitionInfo {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *TopicInfo) GetConfig() map[string]string {
+	if x != nil {
+		return x.Config
+	}
+	return nil
+}
+
+type PartitionInfo struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Partition int32                  `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
+	// Absent while the partition is offline.
+	LeaderId         *int32  `protobuf:"varint,2,opt,name=leader_id,json=leaderId,proto3,oneof" json:"leader_id,omitempty"`
+	ReplicaIds       []int32 `protobuf:"varint,3,rep,packed,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
+	InSyncReplicaIds []int32 `protobuf:"varint,4,rep,packed,name=in_sync_replica_ids,json=inSyncReplicaIds,proto3" json:"in_sync_replica_ids,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *PartitionInfo) Reset() {
+	*x = PartitionInfo{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartitionInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartitionInfo) ProtoMessage() {}
+
+func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartitionInfo.ProtoReflect.Descriptor instead.
+func (*PartitionInfo) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *PartitionInfo) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *PartitionInfo) GetLeaderId() int32 {
+	if x != nil && x.LeaderId != nil {
+		return *x.LeaderId
+	}
+	return 0
+}
+
+func (x *PartitionInfo) GetReplicaIds() []int32 {
+	if x != nil {
+		return x.ReplicaIds
+	}
+	return nil
+}
+
+func (x *PartitionInfo) GetInSyncReplicaIds() []int32 {
+	if x != nil {
+		return x.InSyncReplicaIds
+	}
+	return nil
+}
+
+type DescribeLagRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeLagRequest) Reset() {
+	*x = DescribeLagRequest{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeLagRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeLagRequest) ProtoMessage() {}
+
+func (x *DescribeLagRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeLagRequest.ProtoReflect.Descriptor instead.
+func (*DescribeLagRequest) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *DescribeLagRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+// The call fails if any partition's lag is unknown, so the sum is never too low.
+type DescribeLagResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partitions    []*PartitionLag        `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeLagResponse) Reset() {
+	*x = DescribeLagResponse{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeLagResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeLagResponse) ProtoMessage() {}
+
+func (x *DescribeLagResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeLagResponse.ProtoReflect.Descriptor instead.
+func (*DescribeLagResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *DescribeLagResponse) GetPartitions() []*PartitionLag {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+type PartitionLag struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Topic     string                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	Partition int32                  `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
+	EndOffset int64                  `protobuf:"varint,3,opt,name=end_offset,json=endOffset,proto3" json:"end_offset,omitempty"`
+	// For a consumer group, the distance from its offset to the end. For a queue, its unfinished records.
+	Lag           int64 `protobuf:"varint,4,opt,name=lag,proto3" json:"lag,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartitionLag) Reset() {
+	*x = PartitionLag{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartitionLag) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartitionLag) ProtoMessage() {}
+
+func (x *PartitionLag) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartitionLag.ProtoReflect.Descriptor instead.
+func (*PartitionLag) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *PartitionLag) GetTopic() string {
+	if x != nil {
+		return x.Topic
+	}
+	return ""
+}
+
+func (x *PartitionLag) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *PartitionLag) GetEndOffset() int64 {
+	if x != nil {
+		return x.EndOffset
+	}
+	return 0
+}
+
+func (x *PartitionLag) GetLag() int64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
+}
+
 var File_logcluster_v1_messaging_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_messaging_proto_rawDesc = "" +
@@ -1602,9 +2802,54 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"_partition\"T\n" +
 	"\x13OpenProducerRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12'\n" +
-	"\x0fabandoned_token\x18\x02 \x01(\fR\x0eabandonedToken\",\n" +
+	"\x0fabandoned_token\x18\x02 \x01(\fR\x0eabandonedToken\"`\n" +
 	"\x14OpenProducerResponse\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\fR\x05token\"\xac\x01\n" +
+	"\x05token\x18\x01 \x01(\fR\x05token\x122\n" +
+	"\x06layout\x18\x02 \x01(\v2\x1a.logcluster.v1.TopicLayoutR\x06layout\"\xfe\x01\n" +
+	"\vTopicLayout\x12'\n" +
+	"\x0fpartition_count\x18\x01 \x01(\x05R\x0epartitionCount\x12 \n" +
+	"\vpartitioner\x18\x02 \x01(\tR\vpartitioner\x12&\n" +
+	"\x0fmax_batch_bytes\x18\x03 \x01(\x05R\rmaxBatchBytes\x12*\n" +
+	"\x11max_request_bytes\x18\x04 \x01(\x05R\x0fmaxRequestBytes\x12!\n" +
+	"\frequires_key\x18\x05 \x01(\bR\vrequiresKey\x12-\n" +
+	"\x12offline_partitions\x18\x06 \x03(\x05R\x11offlinePartitions\"\xf2\x01\n" +
+	"\x0eEncodedRecords\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x05R\x05count\x12/\n" +
+	"\x11base_timestamp_ms\x18\x03 \x01(\x03H\x00R\x0fbaseTimestampMs\x88\x01\x01\x12(\n" +
+	"\x10max_timestamp_ms\x18\x04 \x01(\x03R\x0emaxTimestampMs\x12\x1f\n" +
+	"\vbase_offset\x18\x05 \x01(\x03R\n" +
+	"baseOffset\x12$\n" +
+	"\x0eis_append_time\x18\x06 \x01(\bR\fisAppendTimeB\x14\n" +
+	"\x12_base_timestamp_ms\"x\n" +
+	"\x12SendBatchesRequest\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\fR\x05token\x126\n" +
+	"\abatches\x18\x03 \x03(\v2\x1c.logcluster.v1.OutgoingBatchR\abatches\"\xbe\x02\n" +
+	"\rOutgoingBatch\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12\x1d\n" +
+	"\n" +
+	"lane_token\x18\x02 \x01(\fR\tlaneToken\x12'\n" +
+	"\x0fabandoned_count\x18\x03 \x01(\x05R\x0eabandonedCount\x12\x19\n" +
+	"\bis_retry\x18\x04 \x01(\bR\aisRetry\x12'\n" +
+	"\x0fpartition_count\x18\x05 \x01(\x05R\x0epartitionCount\x127\n" +
+	"\arecords\x18\x06 \x01(\v2\x1d.logcluster.v1.EncodedRecordsR\arecords\x12\"\n" +
+	"\rdeliver_at_ms\x18\a \x03(\x03R\vdeliverAtMs\x12&\n" +
+	"\x0fhas_message_ids\x18\b \x01(\bR\rhasMessageIds\"\xa0\x01\n" +
+	"\x13SendBatchesResponse\x124\n" +
+	"\aresults\x18\x01 \x03(\v2\x1a.logcluster.v1.BatchResultR\aresults\x122\n" +
+	"\x06layout\x18\x02 \x01(\v2\x1a.logcluster.v1.TopicLayoutR\x06layout\x12\x1f\n" +
+	"\vthrottle_ms\x18\x03 \x01(\x05R\n" +
+	"throttleMs\"\xa3\x02\n" +
+	"\vBatchResult\x125\n" +
+	"\aoutcome\x18\x01 \x01(\x0e2\x1b.logcluster.v1.BatchOutcomeR\aoutcome\x12\x1d\n" +
+	"\n" +
+	"lane_token\x18\x02 \x01(\fR\tlaneToken\x12\x1f\n" +
+	"\vbase_offset\x18\x03 \x01(\x03R\n" +
+	"baseOffset\x120\n" +
+	"\x05error\x18\x04 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\x123\n" +
+	"\x06stored\x18\x05 \x03(\v2\x1b.logcluster.v1.StoredRecordR\x06stored\x126\n" +
+	"\bfailures\x18\x06 \x03(\v2\x1a.logcluster.v1.SendFailureR\bfailures\"\xac\x01\n" +
 	"\vSendRequest\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\fR\x05token\x127\n" +
@@ -1624,11 +2869,14 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\tmax_bytes\x18\x06 \x01(\x05R\bmaxBytes\"Y\n" +
 	"\vSendFailure\x12\x18\n" +
 	"\aindexes\x18\x01 \x03(\x05R\aindexes\x120\n" +
-	"\x05error\x18\x02 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xb5\x01\n" +
+	"\x05error\x18\x02 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xed\x01\n" +
 	"\x10SubscribeRequest\x129\n" +
 	"\aoptions\x18\x01 \x01(\v2\x1f.logcluster.v1.SubscribeOptionsR\aoptions\x12J\n" +
 	"\x10acknowledgements\x18\x02 \x03(\v2\x1e.logcluster.v1.AcknowledgementR\x10acknowledgements\x12\x1a\n" +
-	"\brecalled\x18\x03 \x01(\bR\brecalled\"\xb9\x02\n" +
+	"\brecalled\x18\x03 \x01(\bR\brecalled\x12\x1d\n" +
+	"\n" +
+	"slowest_ms\x18\x04 \x01(\x05R\tslowestMs\x12\x17\n" +
+	"\ais_busy\x18\x05 \x01(\bR\x06isBusy\"\xed\x02\n" +
 	"\x10SubscribeOptions\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\tR\x06topics\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12#\n" +
@@ -1640,24 +2888,32 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"partitions\x18\a \x03(\x05R\n" +
 	"partitions\x12-\n" +
 	"\x12max_unacknowledged\x18\b \x01(\x05R\x11maxUnacknowledged\x12!\n" +
-	"\fskip_deleted\x18\t \x01(\bR\vskipDeletedB\a\n" +
-	"\x05start\"u\n" +
+	"\fskip_deleted\x18\t \x01(\bR\vskipDeleted\x12\x18\n" +
+	"\aencoded\x18\n" +
+	" \x01(\bR\aencoded\x12\x18\n" +
+	"\aprocess\x18\v \x01(\tR\aprocessB\a\n" +
+	"\x05start\"\x8e\x01\n" +
 	"\x0fAcknowledgement\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\fR\x06cursor\x12\x16\n" +
-	"\x06offset\x18\x04 \x01(\x03R\x06offset\"\xaa\x01\n" +
+	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x17\n" +
+	"\apass_id\x18\x05 \x01(\tR\x06passId\"\xc7\x01\n" +
 	"\x11SubscribeResponse\x12<\n" +
 	"\tpositions\x18\x01 \x03(\v2\x1e.logcluster.v1.AcknowledgementR\tpositions\x12?\n" +
 	"\n" +
 	"partitions\x18\x02 \x03(\v2\x1f.logcluster.v1.PartitionRecordsR\n" +
 	"partitions\x12\x16\n" +
-	"\x06recall\x18\x03 \x01(\bR\x06recall\"\x8f\x01\n" +
+	"\x06recall\x18\x03 \x01(\bR\x06recall\x12\x1b\n" +
+	"\trecall_ms\x18\x04 \x01(\x05R\brecallMs\"\x84\x02\n" +
 	"\x10PartitionRecords\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\fR\x06cursor\x12/\n" +
-	"\arecords\x18\x04 \x03(\v2\x15.logcluster.v1.RecordR\arecords\"\xd2\x01\n" +
+	"\arecords\x18\x04 \x03(\v2\x15.logcluster.v1.RecordR\arecords\x127\n" +
+	"\abatches\x18\x05 \x03(\v2\x1d.logcluster.v1.EncodedRecordsR\abatches\x12!\n" +
+	"\ffirst_offset\x18\x06 \x01(\x03R\vfirstOffset\x12\x17\n" +
+	"\apass_id\x18\a \x01(\tR\x06passId\"\x85\x02\n" +
 	"\x0eReceiveRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x1f\n" +
@@ -1667,19 +2923,30 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\vmax_wait_ms\x18\x05 \x01(\x05R\tmaxWaitMs\x12\x1d\n" +
 	"\n" +
 	"attempt_id\x18\x06 \x01(\tR\tattemptId\x12\x19\n" +
-	"\bis_retry\x18\a \x01(\bR\aisRetry\"`\n" +
+	"\bis_retry\x18\a \x01(\bR\aisRetry\x121\n" +
+	"\x06worker\x18\b \x01(\v2\x19.logcluster.v1.WorkerInfoR\x06worker\"|\n" +
+	"\n" +
+	"WorkerInfo\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\aprocess\x18\x02 \x01(\tR\aprocess\x12 \n" +
+	"\vconcurrency\x18\x03 \x01(\x05R\vconcurrency\x12\"\n" +
+	"\rtime_limit_ms\x18\x04 \x01(\x03R\vtimeLimitMs\"\xa7\x01\n" +
 	"\x0fReceiveResponse\x122\n" +
 	"\x06leases\x18\x01 \x03(\v2\x1a.logcluster.v1.RecordLeaseR\x06leases\x12\x19\n" +
-	"\blease_ms\x18\x02 \x01(\x05R\aleaseMs\"s\n" +
+	"\blease_ms\x18\x02 \x01(\x05R\aleaseMs\x12\"\n" +
+	"\rtime_limit_ms\x18\x03 \x01(\x03R\vtimeLimitMs\x12!\n" +
+	"\fmay_prefetch\x18\x04 \x01(\bR\vmayPrefetch\"\xa6\x01\n" +
 	"\rSettleRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x126\n" +
-	"\aactions\x18\x03 \x03(\v2\x1c.logcluster.v1.ReceiptActionR\aactions\"\xa3\x01\n" +
+	"\aactions\x18\x03 \x03(\v2\x1c.logcluster.v1.ReceiptActionR\aactions\x121\n" +
+	"\x06worker\x18\x04 \x01(\v2\x19.logcluster.v1.WorkerInfoR\x06worker\"\xc1\x01\n" +
 	"\rReceiptAction\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x123\n" +
 	"\x06action\x18\x02 \x01(\x0e2\x1b.logcluster.v1.SettleActionR\x06action\x12\x1e\n" +
 	"\bdelay_ms\x18\x03 \x01(\x03H\x00R\adelayMs\x88\x01\x01\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reasonB\v\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1c\n" +
+	"\ttraceback\x18\x05 \x01(\tR\ttracebackB\v\n" +
 	"\t_delay_ms\"K\n" +
 	"\x0eSettleResponse\x129\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x1d.logcluster.v1.ReceiptOutcomeR\boutcomes\"\xb6\x02\n" +
@@ -1700,7 +2967,56 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\x10TransactResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\fR\x05token\x128\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x1e.logcluster.v1.TransactOutcomeR\aoutcome\x120\n" +
-	"\x05error\x18\x03 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error*\xb4\x01\n" +
+	"\x05error\x18\x03 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05error\"\xaf\x02\n" +
+	"\x12CreateTopicRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\x02 \x01(\x05R\n" +
+	"partitions\x12-\n" +
+	"\x12replication_factor\x18\x03 \x01(\x05R\x11replicationFactor\x12E\n" +
+	"\x06config\x18\x04 \x03(\v2-.logcluster.v1.CreateTopicRequest.ConfigEntryR\x06config\x12\x19\n" +
+	"\bexist_ok\x18\x05 \x01(\bR\aexistOk\x12\x19\n" +
+	"\bis_retry\x18\x06 \x01(\bR\aisRetry\x1a9\n" +
+	"\vConfigEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"*\n" +
+	"\x14DescribeTopicRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xd6\x01\n" +
+	"\tTopicInfo\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12<\n" +
+	"\n" +
+	"partitions\x18\x02 \x03(\v2\x1c.logcluster.v1.PartitionInfoR\n" +
+	"partitions\x12<\n" +
+	"\x06config\x18\x03 \x03(\v2$.logcluster.v1.TopicInfo.ConfigEntryR\x06config\x1a9\n" +
+	"\vConfigEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xad\x01\n" +
+	"\rPartitionInfo\x12\x1c\n" +
+	"\tpartition\x18\x01 \x01(\x05R\tpartition\x12 \n" +
+	"\tleader_id\x18\x02 \x01(\x05H\x00R\bleaderId\x88\x01\x01\x12\x1f\n" +
+	"\vreplica_ids\x18\x03 \x03(\x05R\n" +
+	"replicaIds\x12-\n" +
+	"\x13in_sync_replica_ids\x18\x04 \x03(\x05R\x10inSyncReplicaIdsB\f\n" +
+	"\n" +
+	"_leader_id\"*\n" +
+	"\x12DescribeLagRequest\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\"R\n" +
+	"\x13DescribeLagResponse\x12;\n" +
+	"\n" +
+	"partitions\x18\x01 \x03(\v2\x1b.logcluster.v1.PartitionLagR\n" +
+	"partitions\"s\n" +
+	"\fPartitionLag\x12\x14\n" +
+	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x1d\n" +
+	"\n" +
+	"end_offset\x18\x03 \x01(\x03R\tendOffset\x12\x10\n" +
+	"\x03lag\x18\x04 \x01(\x03R\x03lag*\x99\x01\n" +
+	"\fBatchOutcome\x12\x1d\n" +
+	"\x19BATCH_OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14BATCH_OUTCOME_STORED\x10\x01\x12\x19\n" +
+	"\x15BATCH_OUTCOME_PENDING\x10\x02\x12\x18\n" +
+	"\x14BATCH_OUTCOME_FAILED\x10\x03\x12\x1b\n" +
+	"\x17BATCH_OUTCOME_MISROUTED\x10\x04*\xb4\x01\n" +
 	"\fSettleAction\x12\x1d\n" +
 	"\x19SETTLE_ACTION_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19SETTLE_ACTION_ACKNOWLEDGE\x10\x01\x12\x17\n" +
@@ -1713,14 +3029,18 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\x1aTRANSACT_OUTCOME_COMMITTED\x10\x01\x12\x1b\n" +
 	"\x17TRANSACT_OUTCOME_REPEAT\x10\x02\x12\x1f\n" +
 	"\x1bTRANSACT_OUTCOME_INPUT_LOST\x10\x03\x12\x1c\n" +
-	"\x18TRANSACT_OUTCOME_REFUSED\x10\x042\xde\x03\n" +
+	"\x18TRANSACT_OUTCOME_REFUSED\x10\x042\xa6\x06\n" +
 	"\x10MessagingService\x12W\n" +
 	"\fOpenProducer\x12\".logcluster.v1.OpenProducerRequest\x1a#.logcluster.v1.OpenProducerResponse\x12?\n" +
-	"\x04Send\x12\x1a.logcluster.v1.SendRequest\x1a\x1b.logcluster.v1.SendResponse\x12R\n" +
+	"\x04Send\x12\x1a.logcluster.v1.SendRequest\x1a\x1b.logcluster.v1.SendResponse\x12T\n" +
+	"\vSendBatches\x12!.logcluster.v1.SendBatchesRequest\x1a\".logcluster.v1.SendBatchesResponse\x12R\n" +
 	"\tSubscribe\x12\x1f.logcluster.v1.SubscribeRequest\x1a .logcluster.v1.SubscribeResponse(\x010\x01\x12H\n" +
 	"\aReceive\x12\x1d.logcluster.v1.ReceiveRequest\x1a\x1e.logcluster.v1.ReceiveResponse\x12E\n" +
 	"\x06Settle\x12\x1c.logcluster.v1.SettleRequest\x1a\x1d.logcluster.v1.SettleResponse\x12K\n" +
-	"\bTransact\x12\x1e.logcluster.v1.TransactRequest\x1a\x1f.logcluster.v1.TransactResponseB\xa4\x01\n" +
+	"\bTransact\x12\x1e.logcluster.v1.TransactRequest\x1a\x1f.logcluster.v1.TransactResponse\x12J\n" +
+	"\vCreateTopic\x12!.logcluster.v1.CreateTopicRequest\x1a\x18.logcluster.v1.TopicInfo\x12N\n" +
+	"\rDescribeTopic\x12#.logcluster.v1.DescribeTopicRequest\x1a\x18.logcluster.v1.TopicInfo\x12T\n" +
+	"\vDescribeLag\x12!.logcluster.v1.DescribeLagRequest\x1a\".logcluster.v1.DescribeLagResponseB\xa4\x01\n" +
 	"\x11com.logcluster.v1B\x0eMessagingProtoP\x01Z*logcluster.example/clients/go/logclusterv1\xa2\x02\x03LXX\xaa\x02\rLogcluster.V1\xca\x02\rLogcluster\\V1\xe2\x02\x19Logcluster\\V1\\GPBMetadata\xea\x02\x0eLogcluster::V1b\x06proto3"
 
 var (
@@ -1735,74 +3055,116 @@ func file_logcluster_v1_messaging_proto_rawDescGZIP() []byte {
 	return file_logcluster_v1_messaging_proto_rawDescData
 }
 
-var file_logcluster_v1_messaging_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_logcluster_v1_messaging_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_logcluster_v1_messaging_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_logcluster_v1_messaging_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_logcluster_v1_messaging_proto_goTypes = []any{
-	(SettleAction)(0),            // 0: logcluster.v1.SettleAction
-	(TransactOutcome)(0),         // 1: logcluster.v1.TransactOutcome
-	(*OutgoingRecord)(nil),       // 2: logcluster.v1.OutgoingRecord
-	(*OpenProducerRequest)(nil),  // 3: logcluster.v1.OpenProducerRequest
-	(*OpenProducerResponse)(nil), // 4: logcluster.v1.OpenProducerResponse
-	(*SendRequest)(nil),          // 5: logcluster.v1.SendRequest
-	(*SendResponse)(nil),         // 6: logcluster.v1.SendResponse
-	(*SendFailure)(nil),          // 7: logcluster.v1.SendFailure
-	(*SubscribeRequest)(nil),     // 8: logcluster.v1.SubscribeRequest
-	(*SubscribeOptions)(nil),     // 9: logcluster.v1.SubscribeOptions
-	(*Acknowledgement)(nil),      // 10: logcluster.v1.Acknowledgement
-	(*SubscribeResponse)(nil),    // 11: logcluster.v1.SubscribeResponse
-	(*PartitionRecords)(nil),     // 12: logcluster.v1.PartitionRecords
-	(*ReceiveRequest)(nil),       // 13: logcluster.v1.ReceiveRequest
-	(*ReceiveResponse)(nil),      // 14: logcluster.v1.ReceiveResponse
-	(*SettleRequest)(nil),        // 15: logcluster.v1.SettleRequest
-	(*ReceiptAction)(nil),        // 16: logcluster.v1.ReceiptAction
-	(*SettleResponse)(nil),       // 17: logcluster.v1.SettleResponse
-	(*TransactRequest)(nil),      // 18: logcluster.v1.TransactRequest
-	(*TopicRecords)(nil),         // 19: logcluster.v1.TopicRecords
-	(*QueueReceipt)(nil),         // 20: logcluster.v1.QueueReceipt
-	(*TransactResponse)(nil),     // 21: logcluster.v1.TransactResponse
-	(*Header)(nil),               // 22: logcluster.v1.Header
-	(*ErrorDetail)(nil),          // 23: logcluster.v1.ErrorDetail
-	(*Record)(nil),               // 24: logcluster.v1.Record
-	(*RecordLease)(nil),          // 25: logcluster.v1.RecordLease
-	(ReceiptOutcome)(0),          // 26: logcluster.v1.ReceiptOutcome
+	(BatchOutcome)(0),            // 0: logcluster.v1.BatchOutcome
+	(SettleAction)(0),            // 1: logcluster.v1.SettleAction
+	(TransactOutcome)(0),         // 2: logcluster.v1.TransactOutcome
+	(*OutgoingRecord)(nil),       // 3: logcluster.v1.OutgoingRecord
+	(*OpenProducerRequest)(nil),  // 4: logcluster.v1.OpenProducerRequest
+	(*OpenProducerResponse)(nil), // 5: logcluster.v1.OpenProducerResponse
+	(*TopicLayout)(nil),          // 6: logcluster.v1.TopicLayout
+	(*EncodedRecords)(nil),       // 7: logcluster.v1.EncodedRecords
+	(*SendBatchesRequest)(nil),   // 8: logcluster.v1.SendBatchesRequest
+	(*OutgoingBatch)(nil),        // 9: logcluster.v1.OutgoingBatch
+	(*SendBatchesResponse)(nil),  // 10: logcluster.v1.SendBatchesResponse
+	(*BatchResult)(nil),          // 11: logcluster.v1.BatchResult
+	(*SendRequest)(nil),          // 12: logcluster.v1.SendRequest
+	(*SendResponse)(nil),         // 13: logcluster.v1.SendResponse
+	(*SendFailure)(nil),          // 14: logcluster.v1.SendFailure
+	(*SubscribeRequest)(nil),     // 15: logcluster.v1.SubscribeRequest
+	(*SubscribeOptions)(nil),     // 16: logcluster.v1.SubscribeOptions
+	(*Acknowledgement)(nil),      // 17: logcluster.v1.Acknowledgement
+	(*SubscribeResponse)(nil),    // 18: logcluster.v1.SubscribeResponse
+	(*PartitionRecords)(nil),     // 19: logcluster.v1.PartitionRecords
+	(*ReceiveRequest)(nil),       // 20: logcluster.v1.ReceiveRequest
+	(*WorkerInfo)(nil),           // 21: logcluster.v1.WorkerInfo
+	(*ReceiveResponse)(nil),      // 22: logcluster.v1.ReceiveResponse
+	(*SettleRequest)(nil),        // 23: logcluster.v1.SettleRequest
+	(*ReceiptAction)(nil),        // 24: logcluster.v1.ReceiptAction
+	(*SettleResponse)(nil),       // 25: logcluster.v1.SettleResponse
+	(*TransactRequest)(nil),      // 26: logcluster.v1.TransactRequest
+	(*TopicRecords)(nil),         // 27: logcluster.v1.TopicRecords
+	(*QueueReceipt)(nil),         // 28: logcluster.v1.QueueReceipt
+	(*TransactResponse)(nil),     // 29: logcluster.v1.TransactResponse
+	(*CreateTopicRequest)(nil),   // 30: logcluster.v1.CreateTopicRequest
+	(*DescribeTopicRequest)(nil), // 31: logcluster.v1.DescribeTopicRequest
+	(*TopicInfo)(nil),            // 32: logcluster.v1.TopicInfo
+	(*PartitionInfo)(nil),        // 33: logcluster.v1.PartitionInfo
+	(*DescribeLagRequest)(nil),   // 34: logcluster.v1.DescribeLagRequest
+	(*DescribeLagResponse)(nil),  // 35: logcluster.v1.DescribeLagResponse
+	(*PartitionLag)(nil),         // 36: logcluster.v1.PartitionLag
+	nil,                          // 37: logcluster.v1.CreateTopicRequest.ConfigEntry
+	nil,                          // 38: logcluster.v1.TopicInfo.ConfigEntry
+	(*Header)(nil),               // 39: logcluster.v1.Header
+	(*ErrorDetail)(nil),          // 40: logcluster.v1.ErrorDetail
+	(*StoredRecord)(nil),         // 41: logcluster.v1.StoredRecord
+	(*Record)(nil),               // 42: logcluster.v1.Record
+	(*RecordLease)(nil),          // 43: logcluster.v1.RecordLease
+	(ReceiptOutcome)(0),          // 44: logcluster.v1.ReceiptOutcome
 }
 var file_logcluster_v1_messaging_proto_depIdxs = []int32{
-	22, // 0: logcluster.v1.OutgoingRecord.headers:type_name -> logcluster.v1.Header
-	2,  // 1: logcluster.v1.SendRequest.records:type_name -> logcluster.v1.OutgoingRecord
-	7,  // 2: logcluster.v1.SendResponse.failures:type_name -> logcluster.v1.SendFailure
-	23, // 3: logcluster.v1.SendFailure.error:type_name -> logcluster.v1.ErrorDetail
-	9,  // 4: logcluster.v1.SubscribeRequest.options:type_name -> logcluster.v1.SubscribeOptions
-	10, // 5: logcluster.v1.SubscribeRequest.acknowledgements:type_name -> logcluster.v1.Acknowledgement
-	10, // 6: logcluster.v1.SubscribeResponse.positions:type_name -> logcluster.v1.Acknowledgement
-	12, // 7: logcluster.v1.SubscribeResponse.partitions:type_name -> logcluster.v1.PartitionRecords
-	24, // 8: logcluster.v1.PartitionRecords.records:type_name -> logcluster.v1.Record
-	25, // 9: logcluster.v1.ReceiveResponse.leases:type_name -> logcluster.v1.RecordLease
-	16, // 10: logcluster.v1.SettleRequest.actions:type_name -> logcluster.v1.ReceiptAction
-	0,  // 11: logcluster.v1.ReceiptAction.action:type_name -> logcluster.v1.SettleAction
-	26, // 12: logcluster.v1.SettleResponse.outcomes:type_name -> logcluster.v1.ReceiptOutcome
-	19, // 13: logcluster.v1.TransactRequest.outputs:type_name -> logcluster.v1.TopicRecords
-	10, // 14: logcluster.v1.TransactRequest.acknowledgements:type_name -> logcluster.v1.Acknowledgement
-	20, // 15: logcluster.v1.TransactRequest.receipts:type_name -> logcluster.v1.QueueReceipt
-	2,  // 16: logcluster.v1.TopicRecords.records:type_name -> logcluster.v1.OutgoingRecord
-	1,  // 17: logcluster.v1.TransactResponse.outcome:type_name -> logcluster.v1.TransactOutcome
-	23, // 18: logcluster.v1.TransactResponse.error:type_name -> logcluster.v1.ErrorDetail
-	3,  // 19: logcluster.v1.MessagingService.OpenProducer:input_type -> logcluster.v1.OpenProducerRequest
-	5,  // 20: logcluster.v1.MessagingService.Send:input_type -> logcluster.v1.SendRequest
-	8,  // 21: logcluster.v1.MessagingService.Subscribe:input_type -> logcluster.v1.SubscribeRequest
-	13, // 22: logcluster.v1.MessagingService.Receive:input_type -> logcluster.v1.ReceiveRequest
-	15, // 23: logcluster.v1.MessagingService.Settle:input_type -> logcluster.v1.SettleRequest
-	18, // 24: logcluster.v1.MessagingService.Transact:input_type -> logcluster.v1.TransactRequest
-	4,  // 25: logcluster.v1.MessagingService.OpenProducer:output_type -> logcluster.v1.OpenProducerResponse
-	6,  // 26: logcluster.v1.MessagingService.Send:output_type -> logcluster.v1.SendResponse
-	11, // 27: logcluster.v1.MessagingService.Subscribe:output_type -> logcluster.v1.SubscribeResponse
-	14, // 28: logcluster.v1.MessagingService.Receive:output_type -> logcluster.v1.ReceiveResponse
-	17, // 29: logcluster.v1.MessagingService.Settle:output_type -> logcluster.v1.SettleResponse
-	21, // 30: logcluster.v1.MessagingService.Transact:output_type -> logcluster.v1.TransactResponse
-	25, // [25:31] is the sub-list for method output_type
-	19, // [19:25] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	39, // 0: logcluster.v1.OutgoingRecord.headers:type_name -> logcluster.v1.Header
+	6,  // 1: logcluster.v1.OpenProducerResponse.layout:type_name -> logcluster.v1.TopicLayout
+	9,  // 2: logcluster.v1.SendBatchesRequest.batches:type_name -> logcluster.v1.OutgoingBatch
+	7,  // 3: logcluster.v1.OutgoingBatch.records:type_name -> logcluster.v1.EncodedRecords
+	11, // 4: logcluster.v1.SendBatchesResponse.results:type_name -> logcluster.v1.BatchResult
+	6,  // 5: logcluster.v1.SendBatchesResponse.layout:type_name -> logcluster.v1.TopicLayout
+	0,  // 6: logcluster.v1.BatchResult.outcome:type_name -> logcluster.v1.BatchOutcome
+	40, // 7: logcluster.v1.BatchResult.error:type_name -> logcluster.v1.ErrorDetail
+	41, // 8: logcluster.v1.BatchResult.stored:type_name -> logcluster.v1.StoredRecord
+	14, // 9: logcluster.v1.BatchResult.failures:type_name -> logcluster.v1.SendFailure
+	3,  // 10: logcluster.v1.SendRequest.records:type_name -> logcluster.v1.OutgoingRecord
+	14, // 11: logcluster.v1.SendResponse.failures:type_name -> logcluster.v1.SendFailure
+	40, // 12: logcluster.v1.SendFailure.error:type_name -> logcluster.v1.ErrorDetail
+	16, // 13: logcluster.v1.SubscribeRequest.options:type_name -> logcluster.v1.SubscribeOptions
+	17, // 14: logcluster.v1.SubscribeRequest.acknowledgements:type_name -> logcluster.v1.Acknowledgement
+	17, // 15: logcluster.v1.SubscribeResponse.positions:type_name -> logcluster.v1.Acknowledgement
+	19, // 16: logcluster.v1.SubscribeResponse.partitions:type_name -> logcluster.v1.PartitionRecords
+	42, // 17: logcluster.v1.PartitionRecords.records:type_name -> logcluster.v1.Record
+	7,  // 18: logcluster.v1.PartitionRecords.batches:type_name -> logcluster.v1.EncodedRecords
+	21, // 19: logcluster.v1.ReceiveRequest.worker:type_name -> logcluster.v1.WorkerInfo
+	43, // 20: logcluster.v1.ReceiveResponse.leases:type_name -> logcluster.v1.RecordLease
+	24, // 21: logcluster.v1.SettleRequest.actions:type_name -> logcluster.v1.ReceiptAction
+	21, // 22: logcluster.v1.SettleRequest.worker:type_name -> logcluster.v1.WorkerInfo
+	1,  // 23: logcluster.v1.ReceiptAction.action:type_name -> logcluster.v1.SettleAction
+	44, // 24: logcluster.v1.SettleResponse.outcomes:type_name -> logcluster.v1.ReceiptOutcome
+	27, // 25: logcluster.v1.TransactRequest.outputs:type_name -> logcluster.v1.TopicRecords
+	17, // 26: logcluster.v1.TransactRequest.acknowledgements:type_name -> logcluster.v1.Acknowledgement
+	28, // 27: logcluster.v1.TransactRequest.receipts:type_name -> logcluster.v1.QueueReceipt
+	3,  // 28: logcluster.v1.TopicRecords.records:type_name -> logcluster.v1.OutgoingRecord
+	2,  // 29: logcluster.v1.TransactResponse.outcome:type_name -> logcluster.v1.TransactOutcome
+	40, // 30: logcluster.v1.TransactResponse.error:type_name -> logcluster.v1.ErrorDetail
+	37, // 31: logcluster.v1.CreateTopicRequest.config:type_name -> logcluster.v1.CreateTopicRequest.ConfigEntry
+	33, // 32: logcluster.v1.TopicInfo.partitions:type_name -> logcluster.v1.PartitionInfo
+	38, // 33: logcluster.v1.TopicInfo.config:type_name -> logcluster.v1.TopicInfo.ConfigEntry
+	36, // 34: logcluster.v1.DescribeLagResponse.partitions:type_name -> logcluster.v1.PartitionLag
+	4,  // 35: logcluster.v1.MessagingService.OpenProducer:input_type -> logcluster.v1.OpenProducerRequest
+	12, // 36: logcluster.v1.MessagingService.Send:input_type -> logcluster.v1.SendRequest
+	8,  // 37: logcluster.v1.MessagingService.SendBatches:input_type -> logcluster.v1.SendBatchesRequest
+	15, // 38: logcluster.v1.MessagingService.Subscribe:input_type -> logcluster.v1.SubscribeRequest
+	20, // 39: logcluster.v1.MessagingService.Receive:input_type -> logcluster.v1.ReceiveRequest
+	23, // 40: logcluster.v1.MessagingService.Settle:input_type -> logcluster.v1.SettleRequest
+	26, // 41: logcluster.v1.MessagingService.Transact:input_type -> logcluster.v1.TransactRequest
+	30, // 42: logcluster.v1.MessagingService.CreateTopic:input_type -> logcluster.v1.CreateTopicRequest
+	31, // 43: logcluster.v1.MessagingService.DescribeTopic:input_type -> logcluster.v1.DescribeTopicRequest
+	34, // 44: logcluster.v1.MessagingService.DescribeLag:input_type -> logcluster.v1.DescribeLagRequest
+	5,  // 45: logcluster.v1.MessagingService.OpenProducer:output_type -> logcluster.v1.OpenProducerResponse
+	13, // 46: logcluster.v1.MessagingService.Send:output_type -> logcluster.v1.SendResponse
+	10, // 47: logcluster.v1.MessagingService.SendBatches:output_type -> logcluster.v1.SendBatchesResponse
+	18, // 48: logcluster.v1.MessagingService.Subscribe:output_type -> logcluster.v1.SubscribeResponse
+	22, // 49: logcluster.v1.MessagingService.Receive:output_type -> logcluster.v1.ReceiveResponse
+	25, // 50: logcluster.v1.MessagingService.Settle:output_type -> logcluster.v1.SettleResponse
+	29, // 51: logcluster.v1.MessagingService.Transact:output_type -> logcluster.v1.TransactResponse
+	32, // 52: logcluster.v1.MessagingService.CreateTopic:output_type -> logcluster.v1.TopicInfo
+	32, // 53: logcluster.v1.MessagingService.DescribeTopic:output_type -> logcluster.v1.TopicInfo
+	35, // 54: logcluster.v1.MessagingService.DescribeLag:output_type -> logcluster.v1.DescribeLagResponse
+	45, // [45:55] is the sub-list for method output_type
+	35, // [35:45] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_messaging_proto_init() }
@@ -1814,19 +3176,21 @@ func file_logcluster_v1_messaging_proto_init() {
 	file_logcluster_v1_leases_proto_init()
 	file_logcluster_v1_record_proto_init()
 	file_logcluster_v1_messaging_proto_msgTypes[0].OneofWrappers = []any{}
-	file_logcluster_v1_messaging_proto_msgTypes[7].OneofWrappers = []any{
+	file_logcluster_v1_messaging_proto_msgTypes[4].OneofWrappers = []any{}
+	file_logcluster_v1_messaging_proto_msgTypes[13].OneofWrappers = []any{
 		(*SubscribeOptions_Latest)(nil),
 		(*SubscribeOptions_TimestampMs)(nil),
 		(*SubscribeOptions_Offset)(nil),
 	}
-	file_logcluster_v1_messaging_proto_msgTypes[14].OneofWrappers = []any{}
+	file_logcluster_v1_messaging_proto_msgTypes[21].OneofWrappers = []any{}
+	file_logcluster_v1_messaging_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_messaging_proto_rawDesc), len(file_logcluster_v1_messaging_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   20,
+			NumEnums:      3,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

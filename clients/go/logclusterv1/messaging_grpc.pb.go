@@ -19,12 +19,16 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	MessagingService_OpenProducer_FullMethodName = "/logcluster.v1.MessagingService/OpenProducer"
-	MessagingService_Send_FullMethodName         = "/logcluster.v1.MessagingService/Send"
-	MessagingService_Subscribe_FullMethodName    = "/logcluster.v1.MessagingService/Subscribe"
-	MessagingService_Receive_FullMethodName      = "/logcluster.v1.MessagingService/Receive"
-	MessagingService_Settle_FullMethodName       = "/logcluster.v1.MessagingService/Settle"
-	MessagingService_Transact_FullMethodName     = "/logcluster.v1.MessagingService/Transact"
+	MessagingService_OpenProducer_FullMethodName  = "/logcluster.v1.MessagingService/OpenProducer"
+	MessagingService_Send_FullMethodName          = "/logcluster.v1.MessagingService/Send"
+	MessagingService_SendBatches_FullMethodName   = "/logcluster.v1.MessagingService/SendBatches"
+	MessagingService_Subscribe_FullMethodName     = "/logcluster.v1.MessagingService/Subscribe"
+	MessagingService_Receive_FullMethodName       = "/logcluster.v1.MessagingService/Receive"
+	MessagingService_Settle_FullMethodName        = "/logcluster.v1.MessagingService/Settle"
+	MessagingService_Transact_FullMethodName      = "/logcluster.v1.MessagingService/Transact"
+	MessagingService_CreateTopic_FullMethodName   = "/logcluster.v1.MessagingService/CreateTopic"
+	MessagingService_DescribeTopic_FullMethodName = "/logcluster.v1.MessagingService/DescribeTopic"
+	MessagingService_DescribeLag_FullMethodName   = "/logcluster.v1.MessagingService/DescribeLag"
 )
 
 // MessagingServiceClient is the client API for MessagingService service.
@@ -45,6 +49,9 @@ type MessagingServiceClient interface {
 	// Stores records, and returns when all in-sync replicas have them. A producer has one call in
 	// flight. A retry with the same token and records stores nothing twice.
 	Send(ctx context.Context, in *SendRequest, opts ...grpc.CallOption) (*SendResponse, error)
+	// Like Send, for records that the client has assigned to partitions and encoded. It costs the
+	// broker far less, and each partition succeeds or fails by itself. Safe to retry.
+	SendBatches(ctx context.Context, in *SendBatchesRequest, opts ...grpc.CallOption) (*SendBatchesResponse, error)
 	// Delivers committed records. With a group, the stream is one member of it. To leave, send the
 	// last acknowledgements and half-close the stream: the status OK means that they are committed.
 	Subscribe(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SubscribeRequest, SubscribeResponse], error)
@@ -55,6 +62,11 @@ type MessagingServiceClient interface {
 	// Writes records and acknowledges inputs: all of them, or none. A token has one call in flight.
 	// Safe to retry with `is_retry`.
 	Transact(ctx context.Context, in *TransactRequest, opts ...grpc.CallOption) (*TransactResponse, error)
+	// Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`.
+	CreateTopic(ctx context.Context, in *CreateTopicRequest, opts ...grpc.CallOption) (*TopicInfo, error)
+	DescribeTopic(ctx context.Context, in *DescribeTopicRequest, opts ...grpc.CallOption) (*TopicInfo, error)
+	// Reports how far a consumer group or a queue is behind.
+	DescribeLag(ctx context.Context, in *DescribeLagRequest, opts ...grpc.CallOption) (*DescribeLagResponse, error)
 }
 
 type messagingServiceClient struct {
@@ -79,6 +91,16 @@ func (c *messagingServiceClient) Send(ctx context.Context, in *SendRequest, opts
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SendResponse)
 	err := c.cc.Invoke(ctx, MessagingService_Send_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *messagingServiceClient) SendBatches(ctx context.Context, in *SendBatchesRequest, opts ...grpc.CallOption) (*SendBatchesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SendBatchesResponse)
+	err := c.cc.Invoke(ctx, MessagingService_SendBatches_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -128,6 +150,36 @@ func (c *messagingServiceClient) Transact(ctx context.Context, in *TransactReque
 	return out, nil
 }
 
+func (c *messagingServiceClient) CreateTopic(ctx context.Context, in *CreateTopicRequest, opts ...grpc.CallOption) (*TopicInfo, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TopicInfo)
+	err := c.cc.Invoke(ctx, MessagingService_CreateTopic_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *messagingServiceClient) DescribeTopic(ctx context.Context, in *DescribeTopicRequest, opts ...grpc.CallOption) (*TopicInfo, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TopicInfo)
+	err := c.cc.Invoke(ctx, MessagingService_DescribeTopic_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *messagingServiceClient) DescribeLag(ctx context.Context, in *DescribeLagRequest, opts ...grpc.CallOption) (*DescribeLagResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DescribeLagResponse)
+	err := c.cc.Invoke(ctx, MessagingService_DescribeLag_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MessagingServiceServer is the server API for MessagingService service.
 // All implementations must embed UnimplementedMessagingServiceServer
 // for forward compatibility.
@@ -146,6 +198,9 @@ type MessagingServiceServer interface {
 	// Stores records, and returns when all in-sync replicas have them. A producer has one call in
 	// flight. A retry with the same token and records stores nothing twice.
 	Send(context.Context, *SendRequest) (*SendResponse, error)
+	// Like Send, for records that the client has assigned to partitions and encoded. It costs the
+	// broker far less, and each partition succeeds or fails by itself. Safe to retry.
+	SendBatches(context.Context, *SendBatchesRequest) (*SendBatchesResponse, error)
 	// Delivers committed records. With a group, the stream is one member of it. To leave, send the
 	// last acknowledgements and half-close the stream: the status OK means that they are committed.
 	Subscribe(grpc.BidiStreamingServer[SubscribeRequest, SubscribeResponse]) error
@@ -156,6 +211,11 @@ type MessagingServiceServer interface {
 	// Writes records and acknowledges inputs: all of them, or none. A token has one call in flight.
 	// Safe to retry with `is_retry`.
 	Transact(context.Context, *TransactRequest) (*TransactResponse, error)
+	// Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`.
+	CreateTopic(context.Context, *CreateTopicRequest) (*TopicInfo, error)
+	DescribeTopic(context.Context, *DescribeTopicRequest) (*TopicInfo, error)
+	// Reports how far a consumer group or a queue is behind.
+	DescribeLag(context.Context, *DescribeLagRequest) (*DescribeLagResponse, error)
 	mustEmbedUnimplementedMessagingServiceServer()
 }
 
@@ -172,6 +232,9 @@ func (UnimplementedMessagingServiceServer) OpenProducer(context.Context, *OpenPr
 func (UnimplementedMessagingServiceServer) Send(context.Context, *SendRequest) (*SendResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Send not implemented")
 }
+func (UnimplementedMessagingServiceServer) SendBatches(context.Context, *SendBatchesRequest) (*SendBatchesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SendBatches not implemented")
+}
 func (UnimplementedMessagingServiceServer) Subscribe(grpc.BidiStreamingServer[SubscribeRequest, SubscribeResponse]) error {
 	return status.Error(codes.Unimplemented, "method Subscribe not implemented")
 }
@@ -183,6 +246,15 @@ func (UnimplementedMessagingServiceServer) Settle(context.Context, *SettleReques
 }
 func (UnimplementedMessagingServiceServer) Transact(context.Context, *TransactRequest) (*TransactResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Transact not implemented")
+}
+func (UnimplementedMessagingServiceServer) CreateTopic(context.Context, *CreateTopicRequest) (*TopicInfo, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreateTopic not implemented")
+}
+func (UnimplementedMessagingServiceServer) DescribeTopic(context.Context, *DescribeTopicRequest) (*TopicInfo, error) {
+	return nil, status.Error(codes.Unimplemented, "method DescribeTopic not implemented")
+}
+func (UnimplementedMessagingServiceServer) DescribeLag(context.Context, *DescribeLagRequest) (*DescribeLagResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DescribeLag not implemented")
 }
 func (UnimplementedMessagingServiceServer) mustEmbedUnimplementedMessagingServiceServer() {}
 func (UnimplementedMessagingServiceServer) testEmbeddedByValue()                          {}
@@ -237,6 +309,24 @@ func _MessagingService_Send_Handler(srv interface{}, ctx context.Context, dec fu
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(MessagingServiceServer).Send(ctx, req.(*SendRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MessagingService_SendBatches_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SendBatchesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessagingServiceServer).SendBatches(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MessagingService_SendBatches_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessagingServiceServer).SendBatches(ctx, req.(*SendBatchesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -302,6 +392,60 @@ func _MessagingService_Transact_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _MessagingService_CreateTopic_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateTopicRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessagingServiceServer).CreateTopic(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MessagingService_CreateTopic_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessagingServiceServer).CreateTopic(ctx, req.(*CreateTopicRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MessagingService_DescribeTopic_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DescribeTopicRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessagingServiceServer).DescribeTopic(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MessagingService_DescribeTopic_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessagingServiceServer).DescribeTopic(ctx, req.(*DescribeTopicRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MessagingService_DescribeLag_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DescribeLagRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MessagingServiceServer).DescribeLag(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MessagingService_DescribeLag_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MessagingServiceServer).DescribeLag(ctx, req.(*DescribeLagRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // MessagingService_ServiceDesc is the grpc.ServiceDesc for MessagingService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -318,6 +462,10 @@ var MessagingService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _MessagingService_Send_Handler,
 		},
 		{
+			MethodName: "SendBatches",
+			Handler:    _MessagingService_SendBatches_Handler,
+		},
+		{
 			MethodName: "Receive",
 			Handler:    _MessagingService_Receive_Handler,
 		},
@@ -328,6 +476,18 @@ var MessagingService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Transact",
 			Handler:    _MessagingService_Transact_Handler,
+		},
+		{
+			MethodName: "CreateTopic",
+			Handler:    _MessagingService_CreateTopic_Handler,
+		},
+		{
+			MethodName: "DescribeTopic",
+			Handler:    _MessagingService_DescribeTopic_Handler,
+		},
+		{
+			MethodName: "DescribeLag",
+			Handler:    _MessagingService_DescribeLag_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

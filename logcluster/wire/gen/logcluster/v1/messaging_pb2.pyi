@@ -22,6 +22,45 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class _BatchOutcome:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _BatchOutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_BatchOutcome.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    BATCH_OUTCOME_UNSPECIFIED: _BatchOutcome.ValueType  # 0
+    BATCH_OUTCOME_STORED: _BatchOutcome.ValueType  # 1
+    """Final. All in-sync replicas have the records, except those in `failures`."""
+    BATCH_OUTCOME_PENDING: _BatchOutcome.ValueType  # 2
+    """Not final, and the records may be stored. Send the batch again unchanged, in a call without new
+    batches, which it would delay. `error` says what it waits for.
+    """
+    BATCH_OUTCOME_FAILED: _BatchOutcome.ValueType  # 3
+    """Final. `error` applies to every record."""
+    BATCH_OUTCOME_MISROUTED: _BatchOutcome.ValueType  # 4
+    """Final, and no attempt has stored the records, because the partition count has changed. Wait for
+    the final results of all other batches. Then assign all unsent records again, in their order,
+    with the response's layout. Never change the partition count at another time.
+    """
+
+class BatchOutcome(_BatchOutcome, metaclass=_BatchOutcomeEnumTypeWrapper): ...
+
+BATCH_OUTCOME_UNSPECIFIED: BatchOutcome.ValueType  # 0
+BATCH_OUTCOME_STORED: BatchOutcome.ValueType  # 1
+"""Final. All in-sync replicas have the records, except those in `failures`."""
+BATCH_OUTCOME_PENDING: BatchOutcome.ValueType  # 2
+"""Not final, and the records may be stored. Send the batch again unchanged, in a call without new
+batches, which it would delay. `error` says what it waits for.
+"""
+BATCH_OUTCOME_FAILED: BatchOutcome.ValueType  # 3
+"""Final. `error` applies to every record."""
+BATCH_OUTCOME_MISROUTED: BatchOutcome.ValueType  # 4
+"""Final, and no attempt has stored the records, because the partition count has changed. Wait for
+the final results of all other batches. Then assign all unsent records again, in their order,
+with the response's layout. Never change the partition count at another time.
+"""
+Global___BatchOutcome: _TypeAlias = BatchOutcome  # noqa: Y015
+
 class _SettleAction:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -174,19 +213,278 @@ class OpenProducerResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     TOKEN_FIELD_NUMBER: _builtins.int
+    LAYOUT_FIELD_NUMBER: _builtins.int
     token: _builtins.bytes
+    @_builtins.property
+    def layout(self) -> Global___TopicLayout: ...
     def __init__(
         self,
         *,
         token: _builtins.bytes = ...,
+        layout: Global___TopicLayout | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "token", b"token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___OpenProducerResponse: _TypeAlias = OpenProducerResponse  # noqa: Y015
+
+@_typing.final
+class TopicLayout(_message.Message):
+    """What a caller of SendBatches needs to form batches."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_COUNT_FIELD_NUMBER: _builtins.int
+    PARTITIONER_FIELD_NUMBER: _builtins.int
+    MAX_BATCH_BYTES_FIELD_NUMBER: _builtins.int
+    MAX_REQUEST_BYTES_FIELD_NUMBER: _builtins.int
+    REQUIRES_KEY_FIELD_NUMBER: _builtins.int
+    OFFLINE_PARTITIONS_FIELD_NUMBER: _builtins.int
+    partition_count: _builtins.int
+    partitioner: _builtins.str
+    """The hash of a key: "murmur2", "crc32" or "fnv1a"."""
+    max_batch_bytes: _builtins.int
+    """Limits `EncodedRecords.data`. A record that is larger by itself cannot be stored."""
+    max_request_bytes: _builtins.int
+    """Limits the sum of a request's batches, unless it has only one. It follows the client's quota."""
+    requires_key: _builtins.bool
+    """The topic is compacted, so each record needs a key."""
+    @_builtins.property
+    def offline_partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Partitions without a leader. Choose others for records without a key."""
+
+    def __init__(
+        self,
+        *,
+        partition_count: _builtins.int = ...,
+        partitioner: _builtins.str = ...,
+        max_batch_bytes: _builtins.int = ...,
+        max_request_bytes: _builtins.int = ...,
+        requires_key: _builtins.bool = ...,
+        offline_partitions: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["max_batch_bytes", b"max_batch_bytes", "max_request_bytes", b"max_request_bytes", "offline_partitions", b"offline_partitions", "partition_count", b"partition_count", "partitioner", b"partitioner", "requires_key", b"requires_key"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TopicLayout: _TypeAlias = TopicLayout  # noqa: Y015
+
+@_typing.final
+class EncodedRecords(_message.Message):
+    """Consecutive records of one partition."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DATA_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    BASE_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
+    MAX_TIMESTAMP_MS_FIELD_NUMBER: _builtins.int
+    BASE_OFFSET_FIELD_NUMBER: _builtins.int
+    IS_APPEND_TIME_FIELD_NUMBER: _builtins.int
+    data: _builtins.bytes
+    """The uncompressed records of a Kafka v2 record batch, without the batch's header. In a request,
+    their offset deltas count from 0.
+    """
+    count: _builtins.int
+    base_timestamp_ms: _builtins.int
+    """What the timestamp deltas are added to. In a request, absent selects the broker's time."""
+    max_timestamp_ms: _builtins.int
+    """Only in a request with a base timestamp: the highest timestamp."""
+    base_offset: _builtins.int
+    """Only in a response: what the offset deltas are added to."""
+    is_append_time: _builtins.bool
+    """Only in a response: every record has the base timestamp, whatever its delta."""
+    def __init__(
+        self,
+        *,
+        data: _builtins.bytes = ...,
+        count: _builtins.int = ...,
+        base_timestamp_ms: _builtins.int | None = ...,
+        max_timestamp_ms: _builtins.int = ...,
+        base_offset: _builtins.int = ...,
+        is_append_time: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_base_timestamp_ms", b"_base_timestamp_ms", "base_timestamp_ms", b"base_timestamp_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_base_timestamp_ms", b"_base_timestamp_ms", "base_offset", b"base_offset", "base_timestamp_ms", b"base_timestamp_ms", "count", b"count", "data", b"data", "is_append_time", b"is_append_time", "max_timestamp_ms", b"max_timestamp_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__base_timestamp_ms: _TypeAlias = _typing.Literal["base_timestamp_ms"]  # noqa: Y015
+    _WhichOneofArgType__base_timestamp_ms: _TypeAlias = _typing.Literal["_base_timestamp_ms", b"_base_timestamp_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__base_timestamp_ms) -> _WhichOneofReturnType__base_timestamp_ms | None: ...
+
+Global___EncodedRecords: _TypeAlias = EncodedRecords  # noqa: Y015
+
+@_typing.final
+class SendBatchesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    TOKEN_FIELD_NUMBER: _builtins.int
+    BATCHES_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    token: _builtins.bytes
+    """From OpenProducer. It never changes, and may be in several calls at once."""
+    @_builtins.property
+    def batches(self) -> _containers.RepeatedCompositeFieldContainer[Global___OutgoingBatch]:
+        """At most 1,000, and 16 MiB in total."""
+
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        token: _builtins.bytes = ...,
+        batches: _abc.Iterable[Global___OutgoingBatch] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "token", b"token", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SendBatchesRequest: _TypeAlias = SendBatchesRequest  # noqa: Y015
+
+@_typing.final
+class OutgoingBatch(_message.Message):
+    """Each partition has two lanes: one for delayed records, and one for all others. A lane has at most
+    one batch whose result is not final.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    LANE_TOKEN_FIELD_NUMBER: _builtins.int
+    ABANDONED_COUNT_FIELD_NUMBER: _builtins.int
+    IS_RETRY_FIELD_NUMBER: _builtins.int
+    PARTITION_COUNT_FIELD_NUMBER: _builtins.int
+    RECORDS_FIELD_NUMBER: _builtins.int
+    DELIVER_AT_MS_FIELD_NUMBER: _builtins.int
+    HAS_MESSAGE_IDS_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    lane_token: _builtins.bytes
+    """From the lane's latest final result, or empty before the first. Together with `abandoned_count`,
+    it identifies the batch, so never use the pair for different records.
+    """
+    abandoned_count: _builtins.int
+    """How many batches the client has given up on since it received `lane_token`. They then cannot be
+    appended after this one.
+    """
+    is_retry: _builtins.bool
+    """Must be set if this batch has been sent before."""
+    partition_count: _builtins.int
+    """`TopicLayout.partition_count` when the records were assigned to the partition."""
+    has_message_ids: _builtins.bool
+    """Each record has the header `logcluster.message_id`, and is stored only if the partition has not
+    stored that ID within the topic's `message.deduplication.ms`. At most 1,000 records.
+    """
+    @_builtins.property
+    def records(self) -> Global___EncodedRecords: ...
+    @_builtins.property
+    def deliver_at_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """For delayed records: when each enters its topic, in Unix milliseconds. At most 1,000."""
+
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        lane_token: _builtins.bytes = ...,
+        abandoned_count: _builtins.int = ...,
+        is_retry: _builtins.bool = ...,
+        partition_count: _builtins.int = ...,
+        records: Global___EncodedRecords | None = ...,
+        deliver_at_ms: _abc.Iterable[_builtins.int] | None = ...,
+        has_message_ids: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["records", b"records"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["abandoned_count", b"abandoned_count", "deliver_at_ms", b"deliver_at_ms", "has_message_ids", b"has_message_ids", "is_retry", b"is_retry", "lane_token", b"lane_token", "partition", b"partition", "partition_count", b"partition_count", "records", b"records"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OutgoingBatch: _TypeAlias = OutgoingBatch  # noqa: Y015
+
+@_typing.final
+class SendBatchesResponse(_message.Message):
+    """The broker responds when all batches have a final result, soon after some have one and the others
+    make no progress, or shortly before the deadline.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESULTS_FIELD_NUMBER: _builtins.int
+    LAYOUT_FIELD_NUMBER: _builtins.int
+    THROTTLE_MS_FIELD_NUMBER: _builtins.int
+    throttle_ms: _builtins.int
+    """If not 0, the client has exceeded its quota and must wait this long before its next call."""
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___BatchResult]:
+        """In the order of the batches."""
+
+    @_builtins.property
+    def layout(self) -> Global___TopicLayout: ...
+    def __init__(
+        self,
+        *,
+        results: _abc.Iterable[Global___BatchResult] | None = ...,
+        layout: Global___TopicLayout | None = ...,
+        throttle_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["layout", b"layout", "results", b"results", "throttle_ms", b"throttle_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SendBatchesResponse: _TypeAlias = SendBatchesResponse  # noqa: Y015
+
+@_typing.final
+class BatchResult(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    LANE_TOKEN_FIELD_NUMBER: _builtins.int
+    BASE_OFFSET_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    STORED_FIELD_NUMBER: _builtins.int
+    FAILURES_FIELD_NUMBER: _builtins.int
+    outcome: Global___BatchOutcome.ValueType
+    lane_token: _builtins.bytes
+    """With a final outcome: for the lane's next batch."""
+    base_offset: _builtins.int
+    """The offset of the first record, which the others follow. -1 for delayed records."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.ErrorDetail: ...
+    @_builtins.property
+    def stored(self) -> _containers.RepeatedCompositeFieldContainer[_leases_pb2.StoredRecord]:
+        """With message IDs, these replace `base_offset`: one entry for each record."""
+
+    @_builtins.property
+    def failures(self) -> _containers.RepeatedCompositeFieldContainer[Global___SendFailure]:
+        """Single records that were refused. Their indexes count within the batch. Only delayed records and
+        those with message IDs fail singly.
+        """
+
+    def __init__(
+        self,
+        *,
+        outcome: Global___BatchOutcome.ValueType = ...,
+        lane_token: _builtins.bytes = ...,
+        base_offset: _builtins.int = ...,
+        error: _errors_pb2.ErrorDetail | None = ...,
+        stored: _abc.Iterable[_leases_pb2.StoredRecord] | None = ...,
+        failures: _abc.Iterable[Global___SendFailure] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error", b"error", "failures", b"failures", "lane_token", b"lane_token", "outcome", b"outcome", "stored", b"stored"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BatchResult: _TypeAlias = BatchResult  # noqa: Y015
 
 @_typing.final
 class SendRequest(_message.Message):
@@ -315,8 +613,20 @@ class SubscribeRequest(_message.Message):
     OPTIONS_FIELD_NUMBER: _builtins.int
     ACKNOWLEDGEMENTS_FIELD_NUMBER: _builtins.int
     RECALLED_FIELD_NUMBER: _builtins.int
+    SLOWEST_MS_FIELD_NUMBER: _builtins.int
+    IS_BUSY_FIELD_NUMBER: _builtins.int
     recalled: _builtins.bool
     """Answers `recall`, together with the acknowledgements of everything that was processed."""
+    slowest_ms: _builtins.int
+    """The longest time that the application has recently needed to finish a record or batch. The
+    member's rebalance timeout grows to twice as much, so that slow members do not evict each other.
+    0 leaves it unchanged.
+    """
+    is_busy: _builtins.bool
+    """Set in every message for as long as the application is still working on records of an earlier
+    stream, and can take no others. Such a stream only takes over a membership that still exists.
+    Otherwise, it is accepted without partitions, and joins the group after a message without this.
+    """
     @_builtins.property
     def options(self) -> Global___SubscribeOptions:
         """Only in the first message."""
@@ -334,10 +644,12 @@ class SubscribeRequest(_message.Message):
         options: Global___SubscribeOptions | None = ...,
         acknowledgements: _abc.Iterable[Global___Acknowledgement] | None = ...,
         recalled: _builtins.bool = ...,
+        slowest_ms: _builtins.int = ...,
+        is_busy: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["options", b"options"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "options", b"options", "recalled", b"recalled"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "is_busy", b"is_busy", "options", b"options", "recalled", b"recalled", "slowest_ms", b"slowest_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -356,6 +668,8 @@ class SubscribeOptions(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     MAX_UNACKNOWLEDGED_FIELD_NUMBER: _builtins.int
     SKIP_DELETED_FIELD_NUMBER: _builtins.int
+    ENCODED_FIELD_NUMBER: _builtins.int
+    PROCESS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """If empty, the stream reads all partitions and commits nothing."""
     subscriber_id: _builtins.str
@@ -369,13 +683,18 @@ class SubscribeOptions(_message.Message):
     offset: _builtins.int
     """Only without a group."""
     max_unacknowledged: _builtins.int
-    """The broker pauses while so many records, or 4 MiB, are unacknowledged. 0 selects 2,000. At most
-    100,000.
+    """The broker pauses while so many records, or 4 MiB, are unacknowledged. At most 100,000. 0 selects
+    2,000, or with `encoded`, only the limit in bytes. A partition whose records stay unacknowledged
+    leaves room for the others.
     """
     skip_deleted: _builtins.bool
     """Continue at the first remaining record if unread ones were deleted, for example by retention.
     Otherwise, the stream ends with OffsetOutOfRange.
     """
+    encoded: _builtins.bool
+    """Deliver `PartitionRecords.batches` instead of `records`. That costs the broker far less."""
+    process: _builtins.str
+    """Names the process for operators, for example "HOST:PID". At most 255 bytes."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -394,10 +713,12 @@ class SubscribeOptions(_message.Message):
         partitions: _abc.Iterable[_builtins.int] | None = ...,
         max_unacknowledged: _builtins.int = ...,
         skip_deleted: _builtins.bool = ...,
+        encoded: _builtins.bool = ...,
+        process: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["latest", b"latest", "offset", b"offset", "start", b"start", "timestamp_ms", b"timestamp_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "latest", b"latest", "max_unacknowledged", b"max_unacknowledged", "offset", b"offset", "partitions", b"partitions", "skip_deleted", b"skip_deleted", "start", b"start", "subscriber_id", b"subscriber_id", "timestamp_ms", b"timestamp_ms", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["encoded", b"encoded", "group", b"group", "latest", b"latest", "max_unacknowledged", b"max_unacknowledged", "offset", b"offset", "partitions", b"partitions", "process", b"process", "skip_deleted", b"skip_deleted", "start", b"start", "subscriber_id", b"subscriber_id", "timestamp_ms", b"timestamp_ms", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_start: _TypeAlias = _typing.Literal["latest", "timestamp_ms", "offset"]  # noqa: Y015
     _WhichOneofArgType_start: _TypeAlias = _typing.Literal["start", b"start"]  # noqa: Y015
@@ -415,11 +736,14 @@ class Acknowledgement(_message.Message):
     PARTITION_FIELD_NUMBER: _builtins.int
     CURSOR_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
+    PASS_ID_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     cursor: _builtins.bytes
     """From the PartitionRecords that contained the record."""
     offset: _builtins.int
+    pass_id: _builtins.str
+    """Only in `positions`: see `PartitionRecords.pass_id`."""
     def __init__(
         self,
         *,
@@ -427,10 +751,11 @@ class Acknowledgement(_message.Message):
         partition: _builtins.int = ...,
         cursor: _builtins.bytes = ...,
         offset: _builtins.int = ...,
+        pass_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursor", b"cursor", "offset", b"offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursor", b"cursor", "offset", b"offset", "partition", b"partition", "pass_id", b"pass_id", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -447,11 +772,14 @@ class SubscribeResponse(_message.Message):
     POSITIONS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     RECALL_FIELD_NUMBER: _builtins.int
+    RECALL_MS_FIELD_NUMBER: _builtins.int
     recall: _builtins.bool
     """The group is moving partitions. Discard all records that the application has not taken, wait
     until it has finished the others, and send `recalled`. No records arrive until then. Afterwards,
     the partitions that stay continue after their acknowledgements.
     """
+    recall_ms: _builtins.int
+    """With `recall`: how long the client has to answer, before the group removes it."""
     @_builtins.property
     def positions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Acknowledgement]:
         """Where partitions start. Keep each as its partition's latest acknowledgement, for a reconnection."""
@@ -464,10 +792,11 @@ class SubscribeResponse(_message.Message):
         positions: _abc.Iterable[Global___Acknowledgement] | None = ...,
         partitions: _abc.Iterable[Global___PartitionRecords] | None = ...,
         recall: _builtins.bool = ...,
+        recall_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "positions", b"positions", "recall", b"recall"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "positions", b"positions", "recall", b"recall", "recall_ms", b"recall_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -481,11 +810,23 @@ class PartitionRecords(_message.Message):
     PARTITION_FIELD_NUMBER: _builtins.int
     CURSOR_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
+    BATCHES_FIELD_NUMBER: _builtins.int
+    FIRST_OFFSET_FIELD_NUMBER: _builtins.int
+    PASS_ID_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     cursor: _builtins.bytes
+    first_offset: _builtins.int
+    pass_id: _builtins.str
+    """While this stays the same, also across streams, an offset identifies the same delivery. A client
+    that still holds a record, or has finished it, can therefore ignore its redelivery.
+    """
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[_record_pb2.Record]: ...
+    @_builtins.property
+    def batches(self) -> _containers.RepeatedCompositeFieldContainer[Global___EncodedRecords]:
+        """With `encoded`. They contain no aborted or expired records. Skip those below `first_offset`."""
+
     def __init__(
         self,
         *,
@@ -493,10 +834,13 @@ class PartitionRecords(_message.Message):
         partition: _builtins.int = ...,
         cursor: _builtins.bytes = ...,
         records: _abc.Iterable[_record_pb2.Record] | None = ...,
+        batches: _abc.Iterable[Global___EncodedRecords] | None = ...,
+        first_offset: _builtins.int = ...,
+        pass_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursor", b"cursor", "partition", b"partition", "records", b"records", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "cursor", b"cursor", "first_offset", b"first_offset", "partition", b"partition", "pass_id", b"pass_id", "records", b"records", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -513,6 +857,7 @@ class ReceiveRequest(_message.Message):
     MAX_WAIT_MS_FIELD_NUMBER: _builtins.int
     ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     IS_RETRY_FIELD_NUMBER: _builtins.int
+    WORKER_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     topic: _builtins.str
     max_records: _builtins.int
@@ -525,6 +870,10 @@ class ReceiveRequest(_message.Message):
     """A new random ID for each call, repeated in its retries."""
     is_retry: _builtins.bool
     """Must be set if this `attempt_id` has been sent before."""
+    @_builtins.property
+    def worker(self) -> Global___WorkerInfo:
+        """If set, operators see the worker until it has made no call for a while."""
+
     def __init__(
         self,
         *,
@@ -535,14 +884,46 @@ class ReceiveRequest(_message.Message):
         max_wait_ms: _builtins.int = ...,
         attempt_id: _builtins.str = ...,
         is_retry: _builtins.bool = ...,
+        worker: Global___WorkerInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["worker", b"worker"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "group", b"group", "is_retry", b"is_retry", "lease_ms", b"lease_ms", "max_records", b"max_records", "max_wait_ms", b"max_wait_ms", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "group", b"group", "is_retry", b"is_retry", "lease_ms", b"lease_ms", "max_records", b"max_records", "max_wait_ms", b"max_wait_ms", "topic", b"topic", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReceiveRequest: _TypeAlias = ReceiveRequest  # noqa: Y015
+
+@_typing.final
+class WorkerInfo(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    PROCESS_FIELD_NUMBER: _builtins.int
+    CONCURRENCY_FIELD_NUMBER: _builtins.int
+    TIME_LIMIT_MS_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """A random ID that the worker generates once. At most 64 bytes."""
+    process: _builtins.str
+    """Names the process, for example "HOST:PID". At most 255 bytes."""
+    concurrency: _builtins.int
+    time_limit_ms: _builtins.int
+    """The worker's own time limit for a job, or 0."""
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        process: _builtins.str = ...,
+        concurrency: _builtins.int = ...,
+        time_limit_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["concurrency", b"concurrency", "id", b"id", "process", b"process", "time_limit_ms", b"time_limit_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WorkerInfo: _TypeAlias = WorkerInfo  # noqa: Y015
 
 @_typing.final
 class ReceiveResponse(_message.Message):
@@ -550,8 +931,16 @@ class ReceiveResponse(_message.Message):
 
     LEASES_FIELD_NUMBER: _builtins.int
     LEASE_MS_FIELD_NUMBER: _builtins.int
+    TIME_LIMIT_MS_FIELD_NUMBER: _builtins.int
+    MAY_PREFETCH_FIELD_NUMBER: _builtins.int
     lease_ms: _builtins.int
     """The duration of these leases. Extend them well before it ends."""
+    time_limit_ms: _builtins.int
+    """If not 0, the queue's policy fails a delivery that lasts longer, whatever its extensions."""
+    may_prefetch: _builtins.bool
+    """Whether the worker may lease more records than it can start at once. It may not if a crash
+    would harm the waiting ones, for example because these records have crashed workers before.
+    """
     @_builtins.property
     def leases(self) -> _containers.RepeatedCompositeFieldContainer[_leases_pb2.RecordLease]: ...
     def __init__(
@@ -559,10 +948,12 @@ class ReceiveResponse(_message.Message):
         *,
         leases: _abc.Iterable[_leases_pb2.RecordLease] | None = ...,
         lease_ms: _builtins.int = ...,
+        time_limit_ms: _builtins.int = ...,
+        may_prefetch: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["lease_ms", b"lease_ms", "leases", b"leases"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lease_ms", b"lease_ms", "leases", b"leases", "may_prefetch", b"may_prefetch", "time_limit_ms", b"time_limit_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -575,11 +966,16 @@ class SettleRequest(_message.Message):
     GROUP_FIELD_NUMBER: _builtins.int
     TOPIC_FIELD_NUMBER: _builtins.int
     ACTIONS_FIELD_NUMBER: _builtins.int
+    WORKER_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     topic: _builtins.str
     @_builtins.property
     def actions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReceiptAction]:
         """At most 1,000."""
+
+    @_builtins.property
+    def worker(self) -> Global___WorkerInfo:
+        """As in ReceiveRequest."""
 
     def __init__(
         self,
@@ -587,10 +983,11 @@ class SettleRequest(_message.Message):
         group: _builtins.str = ...,
         topic: _builtins.str = ...,
         actions: _abc.Iterable[Global___ReceiptAction] | None = ...,
+        worker: Global___WorkerInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["worker", b"worker"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["actions", b"actions", "group", b"group", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["actions", b"actions", "group", b"group", "topic", b"topic", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -604,6 +1001,7 @@ class ReceiptAction(_message.Message):
     ACTION_FIELD_NUMBER: _builtins.int
     DELAY_MS_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    TRACEBACK_FIELD_NUMBER: _builtins.int
     receipt: _builtins.str
     action: Global___SettleAction.ValueType
     delay_ms: _builtins.int
@@ -611,6 +1009,8 @@ class ReceiptAction(_message.Message):
     """Why the delivery has failed. Long text is shortened. `NAME: TEXT` selects the queue's rule for
     the error NAME.
     """
+    traceback: _builtins.str
+    """The stack of the failure, for the dead letter. It is shortened to 8 KiB."""
     def __init__(
         self,
         *,
@@ -618,10 +1018,11 @@ class ReceiptAction(_message.Message):
         action: Global___SettleAction.ValueType = ...,
         delay_ms: _builtins.int | None = ...,
         reason: _builtins.str = ...,
+        traceback: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_delay_ms", b"_delay_ms", "delay_ms", b"delay_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_delay_ms", b"_delay_ms", "action", b"action", "delay_ms", b"delay_ms", "reason", b"reason", "receipt", b"receipt"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_delay_ms", b"_delay_ms", "action", b"action", "delay_ms", b"delay_ms", "reason", b"reason", "receipt", b"receipt", "traceback", b"traceback"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__delay_ms: _TypeAlias = _typing.Literal["delay_ms"]  # noqa: Y015
     _WhichOneofArgType__delay_ms: _TypeAlias = _typing.Literal["_delay_ms", b"_delay_ms"]  # noqa: Y015
@@ -781,3 +1182,233 @@ class TransactResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TransactResponse: _TypeAlias = TransactResponse  # noqa: Y015
+
+@_typing.final
+class CreateTopicRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ConfigEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    NAME_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
+    CONFIG_FIELD_NUMBER: _builtins.int
+    EXIST_OK_FIELD_NUMBER: _builtins.int
+    IS_RETRY_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    partitions: _builtins.int
+    """0 selects the cluster's default."""
+    replication_factor: _builtins.int
+    """0 selects the cluster's default."""
+    exist_ok: _builtins.bool
+    """Describe an existing topic of this name, unchanged, instead of failing with TopicAlreadyExists."""
+    is_retry: _builtins.bool
+    """Must be set if an earlier attempt may have created the topic."""
+    @_builtins.property
+    def config(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        partitions: _builtins.int = ...,
+        replication_factor: _builtins.int = ...,
+        config: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        exist_ok: _builtins.bool = ...,
+        is_retry: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["config", b"config", "exist_ok", b"exist_ok", "is_retry", b"is_retry", "name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CreateTopicRequest: _TypeAlias = CreateTopicRequest  # noqa: Y015
+
+@_typing.final
+class DescribeTopicRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeTopicRequest: _TypeAlias = DescribeTopicRequest  # noqa: Y015
+
+@_typing.final
+class TopicInfo(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class ConfigEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    NAME_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    CONFIG_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionInfo]: ...
+    @_builtins.property
+    def config(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The effective settings. Empty if the caller may not see them."""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        partitions: _abc.Iterable[Global___PartitionInfo] | None = ...,
+        config: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["config", b"config", "name", b"name", "partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TopicInfo: _TypeAlias = TopicInfo  # noqa: Y015
+
+@_typing.final
+class PartitionInfo(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    LEADER_ID_FIELD_NUMBER: _builtins.int
+    REPLICA_IDS_FIELD_NUMBER: _builtins.int
+    IN_SYNC_REPLICA_IDS_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    leader_id: _builtins.int
+    """Absent while the partition is offline."""
+    @_builtins.property
+    def replica_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def in_sync_replica_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        leader_id: _builtins.int | None = ...,
+        replica_ids: _abc.Iterable[_builtins.int] | None = ...,
+        in_sync_replica_ids: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_leader_id", b"_leader_id", "leader_id", b"leader_id"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader_id", b"_leader_id", "in_sync_replica_ids", b"in_sync_replica_ids", "leader_id", b"leader_id", "partition", b"partition", "replica_ids", b"replica_ids"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__leader_id: _TypeAlias = _typing.Literal["leader_id"]  # noqa: Y015
+    _WhichOneofArgType__leader_id: _TypeAlias = _typing.Literal["_leader_id", b"_leader_id"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__leader_id) -> _WhichOneofReturnType__leader_id | None: ...
+
+Global___PartitionInfo: _TypeAlias = PartitionInfo  # noqa: Y015
+
+@_typing.final
+class DescribeLagRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeLagRequest: _TypeAlias = DescribeLagRequest  # noqa: Y015
+
+@_typing.final
+class DescribeLagResponse(_message.Message):
+    """The call fails if any partition's lag is unknown, so the sum is never too low."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionLag]: ...
+    def __init__(
+        self,
+        *,
+        partitions: _abc.Iterable[Global___PartitionLag] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeLagResponse: _TypeAlias = DescribeLagResponse  # noqa: Y015
+
+@_typing.final
+class PartitionLag(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    LAG_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    partition: _builtins.int
+    end_offset: _builtins.int
+    lag: _builtins.int
+    """For a consumer group, the distance from its offset to the end. For a queue, its unfinished records."""
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        end_offset: _builtins.int = ...,
+        lag: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "lag", b"lag", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PartitionLag: _TypeAlias = PartitionLag  # noqa: Y015

@@ -34,6 +34,11 @@ class MessagingServiceStub:
                 request_serializer=logcluster_dot_v1_dot_messaging__pb2.SendRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_messaging__pb2.SendResponse.FromString,
                 _registered_method=True)
+        self.SendBatches = channel.unary_unary(
+                '/logcluster.v1.MessagingService/SendBatches',
+                request_serializer=logcluster_dot_v1_dot_messaging__pb2.SendBatchesRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_messaging__pb2.SendBatchesResponse.FromString,
+                _registered_method=True)
         self.Subscribe = channel.stream_stream(
                 '/logcluster.v1.MessagingService/Subscribe',
                 request_serializer=logcluster_dot_v1_dot_messaging__pb2.SubscribeRequest.SerializeToString,
@@ -53,6 +58,21 @@ class MessagingServiceStub:
                 '/logcluster.v1.MessagingService/Transact',
                 request_serializer=logcluster_dot_v1_dot_messaging__pb2.TransactRequest.SerializeToString,
                 response_deserializer=logcluster_dot_v1_dot_messaging__pb2.TransactResponse.FromString,
+                _registered_method=True)
+        self.CreateTopic = channel.unary_unary(
+                '/logcluster.v1.MessagingService/CreateTopic',
+                request_serializer=logcluster_dot_v1_dot_messaging__pb2.CreateTopicRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_messaging__pb2.TopicInfo.FromString,
+                _registered_method=True)
+        self.DescribeTopic = channel.unary_unary(
+                '/logcluster.v1.MessagingService/DescribeTopic',
+                request_serializer=logcluster_dot_v1_dot_messaging__pb2.DescribeTopicRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_messaging__pb2.TopicInfo.FromString,
+                _registered_method=True)
+        self.DescribeLag = channel.unary_unary(
+                '/logcluster.v1.MessagingService/DescribeLag',
+                request_serializer=logcluster_dot_v1_dot_messaging__pb2.DescribeLagRequest.SerializeToString,
+                response_deserializer=logcluster_dot_v1_dot_messaging__pb2.DescribeLagResponse.FromString,
                 _registered_method=True)
 
 
@@ -77,6 +97,14 @@ class MessagingServiceServicer:
     def Send(self, request, context):
         """Stores records, and returns when all in-sync replicas have them. A producer has one call in
         flight. A retry with the same token and records stores nothing twice.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SendBatches(self, request, context):
+        """Like Send, for records that the client has assigned to partitions and encoded. It costs the
+        broker far less, and each partition succeeds or fails by itself. Safe to retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -112,6 +140,26 @@ class MessagingServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CreateTopic(self, request, context):
+        """Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeTopic(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeLag(self, request, context):
+        """Reports how far a consumer group or a queue is behind.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MessagingServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -124,6 +172,11 @@ def add_MessagingServiceServicer_to_server(servicer, server):
                     servicer.Send,
                     request_deserializer=logcluster_dot_v1_dot_messaging__pb2.SendRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_messaging__pb2.SendResponse.SerializeToString,
+            ),
+            'SendBatches': grpc.unary_unary_rpc_method_handler(
+                    servicer.SendBatches,
+                    request_deserializer=logcluster_dot_v1_dot_messaging__pb2.SendBatchesRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_messaging__pb2.SendBatchesResponse.SerializeToString,
             ),
             'Subscribe': grpc.stream_stream_rpc_method_handler(
                     servicer.Subscribe,
@@ -144,6 +197,21 @@ def add_MessagingServiceServicer_to_server(servicer, server):
                     servicer.Transact,
                     request_deserializer=logcluster_dot_v1_dot_messaging__pb2.TransactRequest.FromString,
                     response_serializer=logcluster_dot_v1_dot_messaging__pb2.TransactResponse.SerializeToString,
+            ),
+            'CreateTopic': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateTopic,
+                    request_deserializer=logcluster_dot_v1_dot_messaging__pb2.CreateTopicRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_messaging__pb2.TopicInfo.SerializeToString,
+            ),
+            'DescribeTopic': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeTopic,
+                    request_deserializer=logcluster_dot_v1_dot_messaging__pb2.DescribeTopicRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_messaging__pb2.TopicInfo.SerializeToString,
+            ),
+            'DescribeLag': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeLag,
+                    request_deserializer=logcluster_dot_v1_dot_messaging__pb2.DescribeLagRequest.FromString,
+                    response_serializer=logcluster_dot_v1_dot_messaging__pb2.DescribeLagResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -208,6 +276,33 @@ class MessagingService:
             '/logcluster.v1.MessagingService/Send',
             logcluster_dot_v1_dot_messaging__pb2.SendRequest.SerializeToString,
             logcluster_dot_v1_dot_messaging__pb2.SendResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SendBatches(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.MessagingService/SendBatches',
+            logcluster_dot_v1_dot_messaging__pb2.SendBatchesRequest.SerializeToString,
+            logcluster_dot_v1_dot_messaging__pb2.SendBatchesResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -316,6 +411,87 @@ class MessagingService:
             '/logcluster.v1.MessagingService/Transact',
             logcluster_dot_v1_dot_messaging__pb2.TransactRequest.SerializeToString,
             logcluster_dot_v1_dot_messaging__pb2.TransactResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CreateTopic(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.MessagingService/CreateTopic',
+            logcluster_dot_v1_dot_messaging__pb2.CreateTopicRequest.SerializeToString,
+            logcluster_dot_v1_dot_messaging__pb2.TopicInfo.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeTopic(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.MessagingService/DescribeTopic',
+            logcluster_dot_v1_dot_messaging__pb2.DescribeTopicRequest.SerializeToString,
+            logcluster_dot_v1_dot_messaging__pb2.TopicInfo.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeLag(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.v1.MessagingService/DescribeLag',
+            logcluster_dot_v1_dot_messaging__pb2.DescribeLagRequest.SerializeToString,
+            logcluster_dot_v1_dot_messaging__pb2.DescribeLagResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -45,6 +45,10 @@ class MessagingServiceStub:
     """Stores records, and returns when all in-sync replicas have them. A producer has one call in
     flight. A retry with the same token and records stores nothing twice.
     """
+    SendBatches: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.SendBatchesRequest, _messaging_pb2.SendBatchesResponse]
+    """Like Send, for records that the client has assigned to partitions and encoded. It costs the
+    broker far less, and each partition succeeds or fails by itself. Safe to retry.
+    """
     Subscribe: _grpc.StreamStreamMultiCallable[_messaging_pb2.SubscribeRequest, _messaging_pb2.SubscribeResponse]
     """Delivers committed records. With a group, the stream is one member of it. To leave, send the
     last acknowledgements and half-close the stream: the status OK means that they are committed.
@@ -57,6 +61,11 @@ class MessagingServiceStub:
     """Writes records and acknowledges inputs: all of them, or none. A token has one call in flight.
     Safe to retry with `is_retry`.
     """
+    CreateTopic: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.CreateTopicRequest, _messaging_pb2.TopicInfo]
+    """Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`."""
+    DescribeTopic: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.DescribeTopicRequest, _messaging_pb2.TopicInfo]
+    DescribeLag: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.DescribeLagRequest, _messaging_pb2.DescribeLagResponse]
+    """Reports how far a consumer group or a queue is behind."""
 
 @_typing.type_check_only
 class MessagingServiceAsyncStub(MessagingServiceStub):
@@ -77,6 +86,10 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     """Stores records, and returns when all in-sync replicas have them. A producer has one call in
     flight. A retry with the same token and records stores nothing twice.
     """
+    SendBatches: _aio.UnaryUnaryMultiCallable[_messaging_pb2.SendBatchesRequest, _messaging_pb2.SendBatchesResponse]  # type: ignore[assignment]
+    """Like Send, for records that the client has assigned to partitions and encoded. It costs the
+    broker far less, and each partition succeeds or fails by itself. Safe to retry.
+    """
     Subscribe: _aio.StreamStreamMultiCallable[_messaging_pb2.SubscribeRequest, _messaging_pb2.SubscribeResponse]  # type: ignore[assignment]
     """Delivers committed records. With a group, the stream is one member of it. To leave, send the
     last acknowledgements and half-close the stream: the status OK means that they are committed.
@@ -89,6 +102,11 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     """Writes records and acknowledges inputs: all of them, or none. A token has one call in flight.
     Safe to retry with `is_retry`.
     """
+    CreateTopic: _aio.UnaryUnaryMultiCallable[_messaging_pb2.CreateTopicRequest, _messaging_pb2.TopicInfo]  # type: ignore[assignment]
+    """Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`."""
+    DescribeTopic: _aio.UnaryUnaryMultiCallable[_messaging_pb2.DescribeTopicRequest, _messaging_pb2.TopicInfo]  # type: ignore[assignment]
+    DescribeLag: _aio.UnaryUnaryMultiCallable[_messaging_pb2.DescribeLagRequest, _messaging_pb2.DescribeLagResponse]  # type: ignore[assignment]
+    """Reports how far a consumer group or a queue is behind."""
 
 class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
     """Writes and reads records through any broker, for example behind one load balancer. The broker
@@ -117,6 +135,16 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_messaging_pb2.SendResponse, _abc.Awaitable[_messaging_pb2.SendResponse]]:
         """Stores records, and returns when all in-sync replicas have them. A producer has one call in
         flight. A retry with the same token and records stores nothing twice.
+        """
+
+    @_abc_1.abstractmethod
+    def SendBatches(
+        self,
+        request: _messaging_pb2.SendBatchesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.SendBatchesResponse, _abc.Awaitable[_messaging_pb2.SendBatchesResponse]]:
+        """Like Send, for records that the client has assigned to partitions and encoded. It costs the
+        broker far less, and each partition succeeds or fails by itself. Safe to retry.
         """
 
     @_abc_1.abstractmethod
@@ -154,5 +182,28 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         """Writes records and acknowledges inputs: all of them, or none. A token has one call in flight.
         Safe to retry with `is_retry`.
         """
+
+    @_abc_1.abstractmethod
+    def CreateTopic(
+        self,
+        request: _messaging_pb2.CreateTopicRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.TopicInfo, _abc.Awaitable[_messaging_pb2.TopicInfo]]:
+        """Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`."""
+
+    @_abc_1.abstractmethod
+    def DescribeTopic(
+        self,
+        request: _messaging_pb2.DescribeTopicRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.TopicInfo, _abc.Awaitable[_messaging_pb2.TopicInfo]]: ...
+
+    @_abc_1.abstractmethod
+    def DescribeLag(
+        self,
+        request: _messaging_pb2.DescribeLagRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.DescribeLagResponse, _abc.Awaitable[_messaging_pb2.DescribeLagResponse]]:
+        """Reports how far a consumer group or a queue is behind."""
 
 def add_MessagingServiceServicer_to_server(servicer: MessagingServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
