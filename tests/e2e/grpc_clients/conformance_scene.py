@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import wraps
 from typing import Any
 
 import pytest
@@ -18,6 +20,9 @@ from logcluster.client.records import ConsumerRecord
 
 PASSWORD = "a password: for tests"
 PATIENCE_S = 45
+TOO_LARGE = random.Random(1).randbytes(2_000)
+FORBIDDEN = "forbidden"
+"""A topic for which the libraries' user has no rights."""
 
 
 @dataclass
@@ -25,6 +30,7 @@ class Scene:
     """`name` is the topic and the group. `python` is a super user's client, which bypasses the balancer."""
 
     name: str
+    language: str
     python: Client
     driver: Driver
     balancer: LoadBalancer
@@ -45,8 +51,12 @@ class Scene:
         await self.python.admin.create_topic(self.name, partitions=partitions, config=config)
         await self.write(*values, partitions=partitions)
 
-    async def create_output(self) -> str:
-        return (await self.python.admin.create_topic(f"{self.name}.out", partitions=1)).name
+    async def create_output(self, config: dict[str, str] | None = None) -> str:
+        return (await self.python.admin.create_topic(f"{self.name}.out", partitions=1, config=config)).name
+
+    async def small_output(self) -> Call:
+        """Open a producer whose topic refuses `TOO_LARGE`."""
+        return await self.client.open("producer", topic=await self.create_output({"max.message.bytes": "1000"}))
 
     async def write(self, *values: bytes, partitions: int = 1, **fields: Any) -> None:
         async with self.python.producer() as producer:
@@ -100,8 +110,14 @@ class Scene:
     async def committed(self) -> int:
         return sum(each.offset for each in (await self.python.admin.groups.offsets(self.name)).values())
 
+    async def members(self) -> Sequence[Any]:
+        return (await self.python.admin.groups.describe(self.name))[0].members
+
     async def member_count(self) -> int:
-        return len((await self.python.admin.groups.describe(self.name))[0].members)
+        return len(await self.members())
+
+    async def assignment_sizes(self) -> list[int]:
+        return sorted(len(member.assignment) for member in await self.members())
 
     async def depth(self) -> int:
         return (await self.python.admin.queues.describe(self.name)).depth
@@ -109,6 +125,17 @@ class Scene:
     async def dead_letters(self) -> list[Any]:
         await eventually(self.depth, 0)
         return [letter.history async for letter in self.python.dead_letters.read(self.name)]
+
+
+def scenario(test):
+    """Fail at the line that hangs, and keep the shared event loop usable."""
+
+    @wraps(test)
+    async def limited(**arguments):
+        async with asyncio.timeout(PATIENCE_S):
+            await test(**arguments)
+
+    return limited
 
 
 def numbers(*bounds: int) -> list[bytes]:
