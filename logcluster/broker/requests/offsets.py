@@ -52,7 +52,7 @@ class OffsetRequests:
     """Looks up offsets in the partitions that this broker leads.
 
     Args:
-        confirm: see `LeaderProofs.confirm`. None if no other broker can lead.
+        confirm: see `LeaderProofs.confirm`. A reader that stops at the end of a replaced leader would miss records.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class OffsetRequests:
         *,
         disk: DiskExecutor,
         access: Access,
-        confirm: Callable[[Leadership, ProbeRound], Awaitable[None]] | None = None,
+        confirm: Callable[[Leadership, ProbeRound], Awaitable[None]],
     ) -> None:
         self._confirm = confirm
         self._partitions = partitions
@@ -108,7 +108,7 @@ class OffsetRequests:
                 return FoundOffset(remote.end_offset - 1, None, remote.last_leader_epoch)
             offset = remote.end_offset
         elif wanted is Position.LATEST:
-            await self._confirm_end(leadership, probes)
+            await self._confirm(leadership, probes or ProbeRound())
             offset = leadership.state.latest_offset()
             if is_committed_only:
                 offset = partition.replica.last_stable_offset
@@ -136,13 +136,8 @@ class OffsetRequests:
         if found is None and high_watermark < leadership.state.epoch_start_offset:
             raise OffsetNotAvailable(high_watermark=high_watermark)
         if found is None or wanted is Position.MAX_TIMESTAMP:
-            await self._confirm_end(leadership, probes)
-        return found
-
-    async def _confirm_end(self, leadership: Leadership, probes: ProbeRound | None) -> None:
-        """A reader that stops at the end of a replaced leader would miss acknowledged records."""
-        if self._confirm is not None:
             await self._confirm(leadership, probes or ProbeRound())
+        return found
 
     def end_of_epoch(
         self, caller: Caller, item: NamesPartition, epoch: int, *, leader_epoch: int | None = None

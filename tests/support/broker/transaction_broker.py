@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 from logcluster.api.data.service import DataServicer
 from logcluster.api.transaction_participant_service import TransactionParticipantServicer
@@ -113,7 +114,7 @@ class Broker:
         self.data = DataServicer(
             produce=self.produce_handler,
             fetch=FetchHandler(finder, **common, access=Access()),
-            offsets=OffsetRequests(finder, disk=InlineDisk(), access=Access()),
+            offsets=OffsetRequests(finder, disk=InlineDisk(), access=Access(), confirm=AsyncMock()),
             producer_ids=ProducerIdRequests(finder, access=Access()),
             turns=common["turns"],
         )

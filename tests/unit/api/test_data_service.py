@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -40,7 +41,7 @@ def servicer(turns: LoopBudget | None = None) -> DataServicer:
     return DataServicer(
         produce=ProduceHandler(finder, image=lambda: EMPTY, **common, access=Access()),
         fetch=FetchHandler(finder, **common, access=Access()),
-        offsets=OffsetRequests(finder, disk=InlineDisk(), access=Access()),
+        offsets=OffsetRequests(finder, disk=InlineDisk(), access=Access(), confirm=AsyncMock()),
         producer_ids=ProducerIdRequests(finder, access=Access()),
         turns=turns,
     )

@@ -8,6 +8,7 @@ from inspect import isclass, isfunction, signature
 from pkgutil import iter_modules, walk_packages
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from google.protobuf.descriptor import ServiceDescriptor
@@ -158,7 +159,7 @@ def servicers(access: Access) -> dict[str, Any]:
         "DataService": DataServicer(
             produce=ProduceHandler(beyond, image=lambda: EMPTY, clock=SystemClock(), **common),
             fetch=FetchHandler(beyond, clock=SystemClock(), **common),
-            offsets=OffsetRequests(beyond, **common),
+            offsets=OffsetRequests(beyond, **common, confirm=AsyncMock()),
             producer_ids=ProducerIdRequests(beyond, access=access),
             turns=LoopBudget(),
         ),
