@@ -24,6 +24,7 @@ from logcluster.model.limits import (
     OFFSET_METADATA_BYTES_MAX,
     OFFSETS_RETENTION_MS_DEFAULT,
     PARTITIONS_PER_TOPIC_MAX,
+    REBALANCE_TIMEOUT_MS_DEFAULT,
     REBALANCE_TIMEOUT_MS_MAX,
     REPLICATION_FACTOR_MAX,
     REQUEST_BYTES_DEFAULT,
@@ -386,7 +387,9 @@ class GroupsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     heartbeat_interval_ms: ClusterWide[Milliseconds] = 2_000
     """How often members send heartbeats. A rebalance does not wait for the next heartbeat. Must be at most half of
     `groups.session_timeout_ms`."""
-    rebalance_timeout_ms: ClusterWide[Annotated[int, Meta(ge=1, le=REBALANCE_TIMEOUT_MS_MAX)]] = 60_000
+    rebalance_timeout_ms: ClusterWide[Annotated[int, Meta(ge=1, le=REBALANCE_TIMEOUT_MS_MAX)]] = (
+        REBALANCE_TIMEOUT_MS_DEFAULT
+    )
     """How long a member may take to release its partitions in a rebalance."""
     disconnect_grace_ms: ClusterWide[Milliseconds] = 500
     """A member whose connection is lost is removed after this long without a request. Static members are exempt."""

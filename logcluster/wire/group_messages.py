@@ -60,6 +60,8 @@ def heartbeat_from_message(message: pb.HeartbeatRequest, *, client_host: str) ->
         rebalance_timeout_ms=message.rebalance_timeout_ms,
         processing_since_ms=message.processing_since_ms,
         assignment_version=message.assignment_version if message.HasField("assignment_version") else None,
+        process=message.process,
+        replace_only=message.replace_only,
     )
 
 
@@ -79,6 +81,7 @@ def heartbeat_to_message(result: HeartbeatResult) -> pb.HeartbeatResponse:
         group_epoch=result.group_epoch,
         is_settled=result.is_settled,
         assignment_version=result.assignment_version,
+        rebalance_timeout_ms=result.rebalance_timeout_ms,
     )
 
 
@@ -303,6 +306,7 @@ def _member(member: MemberDescription, names: Mapping[TopicId, str]) -> pb.Membe
         instance_id=value.instance_id or "",
         client_id=value.client_id,
         client_host=value.client_host,
+        process=value.process,
         rack_id=value.rack_id,
         member_epoch=member.member_epoch,
         state=member.state,

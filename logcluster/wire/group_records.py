@@ -269,6 +269,7 @@ def _member(value: MemberValue) -> pb.MemberValue:
         joined_ms=value.joined_ms,
         principal=value.principal,
         roles=value.roles,
+        process=value.process,
     )
 
 
@@ -286,6 +287,7 @@ def _member_value(message: pb.MemberValue) -> MemberValue:
         joined_ms=message.joined_ms,
         principal=message.principal,
         roles=tuple(message.roles),
+        process=message.process,
     )
 
 

@@ -401,7 +401,7 @@ type HeartbeatRequest struct {
 	// default.
 	SessionTimeoutMs int32 `protobuf:"varint,10,opt,name=session_timeout_ms,json=sessionTimeoutMs,proto3" json:"session_timeout_ms,omitempty"`
 	// The time allowed for the member to release revoked partitions. 0 selects the coordinator's
-	// default.
+	// default. A later value also applies to a release that is already due.
 	RebalanceTimeoutMs int32 `protobuf:"varint,11,opt,name=rebalance_timeout_ms,json=rebalanceTimeoutMs,proto3" json:"rebalance_timeout_ms,omitempty"`
 	// The time since which the application has not polled for records. Informational only.
 	ProcessingSinceMs int64 `protobuf:"varint,12,opt,name=processing_since_ms,json=processingSinceMs,proto3" json:"processing_since_ms,omitempty"`
@@ -409,8 +409,13 @@ type HeartbeatRequest struct {
 	// coordinator's version, `owned` releases no partitions, because the request may have been
 	// delayed while partitions were assigned and revoked. If absent, `owned` is always applied.
 	AssignmentVersion *int64 `protobuf:"varint,13,opt,name=assignment_version,json=assignmentVersion,proto3,oneof" json:"assignment_version,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Names the process for operators, for example "HOST:PID". At most 255 bytes.
+	Process string `protobuf:"bytes,14,opt,name=process,proto3" json:"process,omitempty"`
+	// Join only in the place of the member with this `instance_id`, and only if that member has no
+	// partitions to release. Otherwise, the error is UnknownMemberId.
+	ReplaceOnly   bool `protobuf:"varint,15,opt,name=replace_only,json=replaceOnly,proto3" json:"replace_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatRequest) Reset() {
@@ -534,6 +539,20 @@ func (x *HeartbeatRequest) GetAssignmentVersion() int64 {
 	return 0
 }
 
+func (x *HeartbeatRequest) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
+}
+
+func (x *HeartbeatRequest) GetReplaceOnly() bool {
+	if x != nil {
+		return x.ReplaceOnly
+	}
+	return false
+}
+
 type HeartbeatResponse struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
 	MemberEpoch         int32                  `protobuf:"varint,1,opt,name=member_epoch,json=memberEpoch,proto3" json:"member_epoch,omitempty"`
@@ -546,8 +565,10 @@ type HeartbeatResponse struct {
 	IsSettled bool `protobuf:"varint,6,opt,name=is_settled,json=isSettled,proto3" json:"is_settled,omitempty"`
 	// The member must send this value with its next heartbeat.
 	AssignmentVersion int64 `protobuf:"varint,7,opt,name=assignment_version,json=assignmentVersion,proto3" json:"assignment_version,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The member's rebalance timeout.
+	RebalanceTimeoutMs int32 `protobuf:"varint,8,opt,name=rebalance_timeout_ms,json=rebalanceTimeoutMs,proto3" json:"rebalance_timeout_ms,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *HeartbeatResponse) Reset() {
@@ -625,6 +646,13 @@ func (x *HeartbeatResponse) GetIsSettled() bool {
 func (x *HeartbeatResponse) GetAssignmentVersion() int64 {
 	if x != nil {
 		return x.AssignmentVersion
+	}
+	return 0
+}
+
+func (x *HeartbeatResponse) GetRebalanceTimeoutMs() int32 {
+	if x != nil {
+		return x.RebalanceTimeoutMs
 	}
 	return 0
 }
@@ -1808,7 +1836,9 @@ type MemberDescription struct {
 	ProtocolAssignment []byte `protobuf:"bytes,16,opt,name=protocol_assignment,json=protocolAssignment,proto3" json:"protocol_assignment,omitempty"`
 	// True if the member's stream was lost and the member has sent nothing since. Kafka clients have
 	// no stream.
-	IsLost        bool `protobuf:"varint,17,opt,name=is_lost,json=isLost,proto3" json:"is_lost,omitempty"`
+	IsLost bool `protobuf:"varint,17,opt,name=is_lost,json=isLost,proto3" json:"is_lost,omitempty"`
+	// See HeartbeatRequest.
+	Process       string `protobuf:"bytes,18,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1960,6 +1990,13 @@ func (x *MemberDescription) GetIsLost() bool {
 		return x.IsLost
 	}
 	return false
+}
+
+func (x *MemberDescription) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
 }
 
 type DeleteGroupsRequest struct {
@@ -2362,7 +2399,7 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\fSubscription\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\tR\x06topics\x12\x1f\n" +
 	"\vtopic_regex\x18\x02 \x01(\tR\n" +
-	"topicRegex\"\xa8\x04\n" +
+	"topicRegex\"\xe5\x04\n" +
 	"\x10HeartbeatRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\tR\bmemberId\x12!\n" +
@@ -2378,8 +2415,10 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	" \x01(\x05R\x10sessionTimeoutMs\x120\n" +
 	"\x14rebalance_timeout_ms\x18\v \x01(\x05R\x12rebalanceTimeoutMs\x12.\n" +
 	"\x13processing_since_ms\x18\f \x01(\x03R\x11processingSinceMs\x122\n" +
-	"\x12assignment_version\x18\r \x01(\x03H\x00R\x11assignmentVersion\x88\x01\x01B\x15\n" +
-	"\x13_assignment_version\"\xc2\x02\n" +
+	"\x12assignment_version\x18\r \x01(\x03H\x00R\x11assignmentVersion\x88\x01\x01\x12\x18\n" +
+	"\aprocess\x18\x0e \x01(\tR\aprocess\x12!\n" +
+	"\freplace_only\x18\x0f \x01(\bR\vreplaceOnlyB\x15\n" +
+	"\x13_assignment_version\"\xf4\x02\n" +
 	"\x11HeartbeatResponse\x12!\n" +
 	"\fmember_epoch\x18\x01 \x01(\x05R\vmemberEpoch\x122\n" +
 	"\x15heartbeat_interval_ms\x18\x02 \x01(\x05R\x13heartbeatIntervalMs\x12,\n" +
@@ -2391,7 +2430,8 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"groupEpoch\x12\x1d\n" +
 	"\n" +
 	"is_settled\x18\x06 \x01(\bR\tisSettled\x12-\n" +
-	"\x12assignment_version\x18\a \x01(\x03R\x11assignmentVersion\"K\n" +
+	"\x12assignment_version\x18\a \x01(\x03R\x11assignmentVersion\x120\n" +
+	"\x14rebalance_timeout_ms\x18\b \x01(\x05R\x12rebalanceTimeoutMs\"K\n" +
 	"\x16WatchMembershipRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\tR\bmemberId\"p\n" +
@@ -2479,7 +2519,7 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\x04kind\x18\n" +
 	" \x01(\tR\x04kind\x12#\n" +
 	"\rprotocol_type\x18\v \x01(\tR\fprotocolType\x12,\n" +
-	"\x12hidden_topic_count\x18\f \x01(\x05R\x10hiddenTopicCount\"\x94\x05\n" +
+	"\x12hidden_topic_count\x18\f \x01(\x05R\x10hiddenTopicCount\"\xae\x05\n" +
 	"\x11MemberDescription\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\tR\bmemberId\x12\x1f\n" +
 	"\vinstance_id\x18\x02 \x01(\tR\n" +
@@ -2502,7 +2542,8 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\x13processing_since_ms\x18\x0e \x01(\x03R\x11processingSinceMs\x12+\n" +
 	"\x11protocol_metadata\x18\x0f \x01(\fR\x10protocolMetadata\x12/\n" +
 	"\x13protocol_assignment\x18\x10 \x01(\fR\x12protocolAssignment\x12\x17\n" +
-	"\ais_lost\x18\x11 \x01(\bR\x06isLost\"-\n" +
+	"\ais_lost\x18\x11 \x01(\bR\x06isLost\x12\x18\n" +
+	"\aprocess\x18\x12 \x01(\tR\aprocess\"-\n" +
 	"\x13DeleteGroupsRequest\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\tR\x06groups\"R\n" +
 	"\x14DeleteGroupsResponse\x12:\n" +

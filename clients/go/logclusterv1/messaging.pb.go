@@ -1240,9 +1240,10 @@ type SubscribeOptions struct {
 	Start isSubscribeOptions_Start `protobuf_oneof:"start"`
 	// Only without a group, and for one topic. If empty, all partitions are read, including new ones.
 	Partitions []int32 `protobuf:"varint,7,rep,packed,name=partitions,proto3" json:"partitions,omitempty"`
-	// The broker pauses while so many records, or 4 MiB, are unacknowledged. At most 100,000. 0 selects
-	// 2,000, or with `encoded`, only the limit in bytes. A partition whose records stay unacknowledged
-	// leaves room for the others.
+	// The broker pauses while so many records are unacknowledged. At most 100,000. 0 selects 2,000, or
+	// with `encoded`, no limit. It also pauses at 4 MiB, or with `encoded`, at 16 MiB, where each record
+	// counts 64 bytes more. One of several partitions pauses once it holds as much as is still free, so
+	// a partition whose records stay unacknowledged leaves room for the others.
 	MaxUnacknowledged int32 `protobuf:"varint,8,opt,name=max_unacknowledged,json=maxUnacknowledged,proto3" json:"max_unacknowledged,omitempty"`
 	// Continue at the first remaining record if unread ones were deleted, for example by retention.
 	// Otherwise, the stream ends with OffsetOutOfRange.

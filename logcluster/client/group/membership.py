@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from logcluster.model.errors import FencedMemberEpoch, LogClusterError, UnknownMemberId
+from logcluster.model.limits import REBALANCE_TIMEOUT_MS_DEFAULT, REBALANCE_TIMEOUT_MS_MAX
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 
 JOIN_EPOCH: Final = 0
@@ -45,6 +46,7 @@ class MemberOptions:
     rebalance_timeout_ms: int = 0
     client_id: str = ""
     rack_id: str = ""
+    process: str = ""
 
 
 class Membership:
@@ -57,6 +59,7 @@ class Membership:
         member_epoch: 0 while it is not a member.
         may_have: the coordinator's latest assignment.
         owned: the partitions that the consumer reads, is about to read, or has not finished with.
+        rebalance_timeout_ms: how long the coordinator waits for the release of a partition.
     """
 
     def __init__(self, options: MemberOptions, new_id: Callable[[], str]) -> None:
@@ -67,6 +70,8 @@ class Membership:
         self.owned: frozenset[AssignedPartition] = frozenset()
         self.is_settled = False
         self.heartbeat_interval_ms = 1_000
+        self.rebalance_timeout_ms = options.rebalance_timeout_ms or REBALANCE_TIMEOUT_MS_DEFAULT
+        self._needed_timeout_ms = 0
         self._new_id = new_id
         self._reported: frozenset[AssignedPartition] | None = None
         self._assignment_version = 0
@@ -79,7 +84,11 @@ class Membership:
     @property
     def has_news(self) -> bool:
         """Does the member have something to say that need not wait for the next heartbeat's time?"""
-        return not self.is_member or self._reported != self.owned
+        return not self.is_member or self._reported != self.owned or self._needs_more_time
+
+    @property
+    def _needs_more_time(self) -> bool:
+        return self._needed_timeout_ms > self.rebalance_timeout_ms
 
     # -- what to say ---------------------------------------------------------------------------------------------
 
@@ -102,7 +111,10 @@ class Membership:
             request.assignor = options.assignor
             request.session_timeout_ms = options.session_timeout_ms
             request.rebalance_timeout_ms = options.rebalance_timeout_ms
+            request.process = options.process
             return request
+        if self._needs_more_time:
+            request.rebalance_timeout_ms = self._needed_timeout_ms
         request.assignment_version = self._assignment_version
         if self._reported != self.owned:
             request.owned.CopyFrom(to_assignment(self.owned))
@@ -129,6 +141,10 @@ class Membership:
             return False
         self.member_epoch = response.member_epoch
         self.heartbeat_interval_ms = max(1, response.heartbeat_interval_ms)
+        # A coordinator before 0.15 does not report the timeout.
+        self.rebalance_timeout_ms = (
+            response.rebalance_timeout_ms or request.rebalance_timeout_ms or self.rebalance_timeout_ms
+        )
         self.is_settled = response.is_settled
         self._assignment_version = response.assignment_version
         if request.HasField("owned"):
@@ -158,6 +174,7 @@ class Membership:
         self.member_epoch = JOIN_EPOCH
         self.may_have = self.owned = frozenset()
         self._reported = None
+        self.rebalance_timeout_ms = self.options.rebalance_timeout_ms or REBALANCE_TIMEOUT_MS_DEFAULT
         self.is_settled = False
         return lost
 
@@ -172,6 +189,14 @@ class Membership:
     def to_assign(self) -> list[AssignedPartition]:
         """What the consumer may read and does not yet, in order."""
         return sorted(self.may_have - self.owned)
+
+    def note_slowest(self, duration_ms: int) -> None:
+        """Raise the rebalance timeout to twice the duration of finished work, also in later memberships.
+
+        Otherwise, slow members evict each other forever: each one that rejoins starts the next rebalance. Unfinished
+        work must not count, because it may hang. Send a heartbeat if `has_news` is then true.
+        """
+        self._needed_timeout_ms = max(self._needed_timeout_ms, min(2 * duration_ms, REBALANCE_TIMEOUT_MS_MAX))
 
     def revoked(self, partitions: Iterable[AssignedPartition]) -> None:
         """The consumer reads these no more, and has committed what it did."""

@@ -72,6 +72,7 @@ def heartbeat(group: Group, request: Heartbeat, context: Context) -> Result[Grou
         InvalidRequest: the member id or the epoch is impossible.
     """
     _check_member_id(request.member_id)
+    check_process(request.process)
     if request.member_epoch < LEAVE_FOR_A_WHILE_EPOCH:
         raise InvalidRequest(f"invalid member epoch {request.member_epoch}")
     match request.member_epoch:
@@ -161,6 +162,7 @@ def _revised(member: MemberValue, request: Heartbeat, context: Context) -> Membe
         rack_id=request.rack_id or member.rack_id,
         client_id=request.client_id or member.client_id,
         client_host=request.client_host or member.client_host,
+        process=request.process or member.process,
         principal=request.principal or member.principal,
         roles=request.roles if request.principal else member.roles,
         topics=topics,
@@ -182,6 +184,7 @@ def join(group: Group, request: Heartbeat, context: Context) -> Result[GroupStat
         InvalidRegularExpression: the subscription's expression cannot be used.
         UnsupportedAssignor: there is no such assignor.
         UnreleasedInstanceId: another member has the instance id and may live.
+        UnknownMemberId: it may only replace a member, and cannot.
         GroupMaxSizeReached: the group is full.
         InconsistentGroupProtocol: its members assign partitions among themselves.
         InvalidGroupId: the group would be a new one and cannot be called so.
@@ -195,6 +198,8 @@ def join(group: Group, request: Heartbeat, context: Context) -> Result[GroupStat
     known = group.members.get(request.member_id)
     if known is not None:
         return _join_again(group, request, context, known, replace(member, joined_ms=known.joined_ms))
+    if request.replace_only:
+        _check_replaceable(group, request.instance_id or "")
     predecessor_id = _predecessor(group, request.instance_id)
     if predecessor_id is None and len(group.members) >= context.settings.members_max:
         raise GroupMaxSizeReached(
@@ -244,6 +249,7 @@ def _member(request: Heartbeat, context: Context) -> MemberValue:
         rack_id=request.rack_id,
         client_id=request.client_id,
         client_host=request.client_host,
+        process=request.process,
         principal=request.principal,
         roles=request.roles,
         topics=subscription.topics,
@@ -253,6 +259,13 @@ def _member(request: Heartbeat, context: Context) -> MemberValue:
         rebalance_timeout_ms=_rebalance_timeout_ms(request, default_ms=settings.rebalance_timeout_ms),
         joined_ms=context.wall_ms,
     )
+
+
+def _check_replaceable(group: Group, instance_id: str) -> None:
+    """A replacement would free the partitions that a member must release, and end its deadline for that."""
+    member_id = group.instances.get(instance_id)
+    if member_id is None or group.currents[member_id].revoking:
+        raise UnknownMemberId(f"group {group.name!r} has no member that instance {instance_id!r} can replace")
 
 
 def _predecessor(group: Group, instance_id: str | None) -> str | None:
@@ -465,6 +478,7 @@ def _in_touch(
         or (request.owned is not None and request.owned != current.assigned.keys())
     )
     must_give_up = current.revoking.keys() - (before.revoking.keys() if before is not None else set())
+    added_ms = member.rebalance_timeout_ms - draft.before.members.get(member_id, member).rebalance_timeout_ms
 
     def on_appended() -> None:
         sessions = draft.before.sessions
@@ -478,6 +492,8 @@ def _in_touch(
             sessions.revoke_until(member_id, context.now_ms + member.rebalance_timeout_ms)
         elif not current.revoking:
             sessions.revoke_until(member_id, None)
+        elif added_ms:
+            sessions.extend_revocation(member_id, added_ms)
 
     wake = draft.to_wake(besides=member_id)
     if is_repeat and member_id in group.unsettled:
@@ -489,6 +505,7 @@ def _in_touch(
         group_epoch=group.epoch,
         is_settled=member_id not in group.unsettled,
         assignment_version=current.version,
+        rebalance_timeout_ms=member.rebalance_timeout_ms,
         assignment=frozenset(current.assigned) if has_assignment else None,
         topic_names=current.topic_names if has_assignment else {},
     )
@@ -499,6 +516,7 @@ def _in_touch(
 
 MEMBER_ID_BYTES_MAX: Final = 128
 INSTANCE_ID_BYTES_MAX: Final = 255
+PROCESS_BYTES_MAX: Final = 255
 
 
 def _check_member_id(member_id: str) -> None:
@@ -518,6 +536,12 @@ def check_instance_id(instance_id: str | None) -> None:
     """
     if instance_id is not None:
         _check_id("instance id", instance_id, INSTANCE_ID_BYTES_MAX)
+
+
+def check_process(process: str) -> None:
+    """Raise `InvalidRequest` if the name of a process is too long."""
+    if process:
+        _check_id("process name", process, PROCESS_BYTES_MAX)
 
 
 def _check_id(what: str, name: str, size_bytes_max: int) -> None:

@@ -127,6 +127,7 @@ class MemberValue:
     principal: str = ""
     """With `roles` and the host: whose rights say what the member may read; empty: nobody who is known."""
     roles: tuple[str, ...] = ()
+    process: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -104,6 +104,8 @@ class Heartbeat:
     rebalance_timeout_ms: int = 0
     processing_since_ms: int = 0
     assignment_version: int | None = None
+    process: str = ""
+    replace_only: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,6 +118,7 @@ class HeartbeatResult:
     group_epoch: int
     is_settled: bool
     assignment_version: int = 0
+    rebalance_timeout_ms: int = 0
     assignment: frozenset[TopicIdPartition] | None = None
     topic_names: Mapping[TopicId, str] = field(default_factory=dict)
 

@@ -100,6 +100,12 @@ class Sessions:
             session.revoking_deadline_ms = deadline_ms
             self._note(member_id, session)
 
+    def extend_revocation(self, member_id: str, added_ms: int) -> None:
+        """Move the deadline for releasing partitions, because the member's rebalance timeout has changed."""
+        session = self._sessions.get(member_id)
+        if session is not None and session.revoking_deadline_ms is not None:
+            self.revoke_until(member_id, session.revoking_deadline_ms + added_ms)
+
     def _note(self, member_id: str, session: Session) -> None:
         if session.next_deadline_ms < session.noted_ms:
             session.noted_ms = session.next_deadline_ms

@@ -37,7 +37,9 @@ def size_of(value: object) -> int:
         case EventValue():
             size = len(value.reason) + len(value.member_id) + ITEM_BYTES // 3 * len(value.partition_counts)
         case MemberValue():
-            size = size_of_names((*value.topics, value.topic_regex or "", value.client_id, value.rack_id))
+            size = size_of_names(
+                (*value.topics, value.topic_regex or "", value.client_id, value.rack_id, value.process)
+            )
         case ClassicMemberValue():
             size = size_of_metadata(value) + max(METADATA_BYTES_MIN, len(value.assignment))
         case _:

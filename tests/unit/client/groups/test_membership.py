@@ -352,3 +352,38 @@ def test_who_leaves_says_so_and_a_static_member_that_it_will_be_back(instance_id
     assert request == pb.HeartbeatRequest(
         group="g", member_id="life-1", member_epoch=epoch, instance_id=instance_id or ""
     )
+
+
+# -- slow work -------------------------------------------------------------------------------------------------------
+
+
+def ask_for_time(membership: Membership, *, default_ms: int) -> int:
+    """Exchange a heartbeat, and return the rebalance timeout that it has asked for."""
+    request, response = membership.next_heartbeat(), answer(3)
+    response.rebalance_timeout_ms = request.rebalance_timeout_ms or default_ms
+    membership.answered(request, response)
+    return request.rebalance_timeout_ms
+
+
+def test_the_rebalance_timeout_grows_to_twice_the_slowest_work_and_never_shrinks() -> None:
+    membership = made()
+    membership.note_slowest(1_000)
+    assert ask_for_time(membership, default_ms=2_000) == 0
+    assert not membership.has_news
+    membership.note_slowest(5_000)
+    membership.note_slowest(1)
+    assert membership.has_news
+    assert ask_for_time(membership, default_ms=2_000) == membership.rebalance_timeout_ms == 10_000
+    assert not membership.has_news
+    membership.note_slowest(2**31)
+    assert ask_for_time(membership, default_ms=2_000) == 30 * 60_000
+
+
+@pytest.mark.parametrize("default_ms", [2_000, 0], ids=["reported", "not reported"])
+def test_an_evicted_member_asks_for_its_time_again(default_ms: int) -> None:
+    membership = made()
+    membership.note_slowest(50_000)
+    for _ in range(2):
+        assert [ask_for_time(membership, default_ms=default_ms) for _ in range(2)] == [0, 100_000]
+        assert not membership.has_news
+        membership.lose(is_forgotten=True)

@@ -196,6 +196,8 @@ class HeartbeatRequest(_message.Message):
     REBALANCE_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
     PROCESSING_SINCE_MS_FIELD_NUMBER: _builtins.int
     ASSIGNMENT_VERSION_FIELD_NUMBER: _builtins.int
+    PROCESS_FIELD_NUMBER: _builtins.int
+    REPLACE_ONLY_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     member_id: _builtins.str
     """A UUID that the member generates each time it starts."""
@@ -217,7 +219,7 @@ class HeartbeatRequest(_message.Message):
     """
     rebalance_timeout_ms: _builtins.int
     """The time allowed for the member to release revoked partitions. 0 selects the coordinator's
-    default.
+    default. A later value also applies to a release that is already due.
     """
     processing_since_ms: _builtins.int
     """The time since which the application has not polled for records. Informational only."""
@@ -225,6 +227,12 @@ class HeartbeatRequest(_message.Message):
     """The `assignment_version` of the latest HeartbeatResponse received. If it differs from the
     coordinator's version, `owned` releases no partitions, because the request may have been
     delayed while partitions were assigned and revoked. If absent, `owned` is always applied.
+    """
+    process: _builtins.str
+    """Names the process for operators, for example "HOST:PID". At most 255 bytes."""
+    replace_only: _builtins.bool
+    """Join only in the place of the member with this `instance_id`, and only if that member has no
+    partitions to release. Otherwise, the error is UnknownMemberId.
     """
     @_builtins.property
     def subscription(self) -> Global___Subscription:
@@ -252,10 +260,12 @@ class HeartbeatRequest(_message.Message):
         rebalance_timeout_ms: _builtins.int = ...,
         processing_since_ms: _builtins.int = ...,
         assignment_version: _builtins.int | None = ...,
+        process: _builtins.str = ...,
+        replace_only: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_assignment_version", b"_assignment_version", "assignment_version", b"assignment_version", "owned", b"owned", "subscription", b"subscription"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_assignment_version", b"_assignment_version", "assignment_version", b"assignment_version", "assignor", b"assignor", "client_id", b"client_id", "group", b"group", "instance_id", b"instance_id", "member_epoch", b"member_epoch", "member_id", b"member_id", "owned", b"owned", "processing_since_ms", b"processing_since_ms", "rack_id", b"rack_id", "rebalance_timeout_ms", b"rebalance_timeout_ms", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_assignment_version", b"_assignment_version", "assignment_version", b"assignment_version", "assignor", b"assignor", "client_id", b"client_id", "group", b"group", "instance_id", b"instance_id", "member_epoch", b"member_epoch", "member_id", b"member_id", "owned", b"owned", "process", b"process", "processing_since_ms", b"processing_since_ms", "rack_id", b"rack_id", "rebalance_timeout_ms", b"rebalance_timeout_ms", "replace_only", b"replace_only", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__assignment_version: _TypeAlias = _typing.Literal["assignment_version"]  # noqa: Y015
     _WhichOneofArgType__assignment_version: _TypeAlias = _typing.Literal["_assignment_version", b"_assignment_version"]  # noqa: Y015
@@ -274,6 +284,7 @@ class HeartbeatResponse(_message.Message):
     GROUP_EPOCH_FIELD_NUMBER: _builtins.int
     IS_SETTLED_FIELD_NUMBER: _builtins.int
     ASSIGNMENT_VERSION_FIELD_NUMBER: _builtins.int
+    REBALANCE_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
     member_epoch: _builtins.int
     heartbeat_interval_ms: _builtins.int
     session_timeout_ms: _builtins.int
@@ -282,6 +293,8 @@ class HeartbeatResponse(_message.Message):
     """True if the member has all partitions of its target assignment."""
     assignment_version: _builtins.int
     """The member must send this value with its next heartbeat."""
+    rebalance_timeout_ms: _builtins.int
+    """The member's rebalance timeout."""
     @_builtins.property
     def assignment(self) -> Global___Assignment:
         """The partitions that the member may consume now. If absent, the assignment is unchanged."""
@@ -296,10 +309,11 @@ class HeartbeatResponse(_message.Message):
         group_epoch: _builtins.int = ...,
         is_settled: _builtins.bool = ...,
         assignment_version: _builtins.int = ...,
+        rebalance_timeout_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "assignment_version", b"assignment_version", "group_epoch", b"group_epoch", "heartbeat_interval_ms", b"heartbeat_interval_ms", "is_settled", b"is_settled", "member_epoch", b"member_epoch", "session_timeout_ms", b"session_timeout_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "assignment_version", b"assignment_version", "group_epoch", b"group_epoch", "heartbeat_interval_ms", b"heartbeat_interval_ms", "is_settled", b"is_settled", "member_epoch", b"member_epoch", "rebalance_timeout_ms", b"rebalance_timeout_ms", "session_timeout_ms", b"session_timeout_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -863,6 +877,7 @@ class MemberDescription(_message.Message):
     PROTOCOL_METADATA_FIELD_NUMBER: _builtins.int
     PROTOCOL_ASSIGNMENT_FIELD_NUMBER: _builtins.int
     IS_LOST_FIELD_NUMBER: _builtins.int
+    PROCESS_FIELD_NUMBER: _builtins.int
     member_id: _builtins.str
     instance_id: _builtins.str
     client_id: _builtins.str
@@ -884,6 +899,8 @@ class MemberDescription(_message.Message):
     """True if the member's stream was lost and the member has sent nothing since. Kafka clients have
     no stream.
     """
+    process: _builtins.str
+    """See HeartbeatRequest."""
     @_builtins.property
     def subscription(self) -> Global___Subscription: ...
     @_builtins.property
@@ -910,10 +927,11 @@ class MemberDescription(_message.Message):
         protocol_metadata: _builtins.bytes = ...,
         protocol_assignment: _builtins.bytes = ...,
         is_lost: _builtins.bool = ...,
+        process: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "subscription", b"subscription", "target", b"target"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "client_host", b"client_host", "client_id", b"client_id", "instance_id", b"instance_id", "is_connected", b"is_connected", "is_lost", b"is_lost", "joined_ms", b"joined_ms", "member_epoch", b"member_epoch", "member_id", b"member_id", "processing_since_ms", b"processing_since_ms", "protocol_assignment", b"protocol_assignment", "protocol_metadata", b"protocol_metadata", "rack_id", b"rack_id", "silent_ms", b"silent_ms", "state", b"state", "subscription", b"subscription", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "client_host", b"client_host", "client_id", b"client_id", "instance_id", b"instance_id", "is_connected", b"is_connected", "is_lost", b"is_lost", "joined_ms", b"joined_ms", "member_epoch", b"member_epoch", "member_id", b"member_id", "process", b"process", "processing_since_ms", b"processing_since_ms", "protocol_assignment", b"protocol_assignment", "protocol_metadata", b"protocol_metadata", "rack_id", b"rack_id", "silent_ms", b"silent_ms", "state", b"state", "subscription", b"subscription", "target", b"target"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -683,9 +683,10 @@ class SubscribeOptions(_message.Message):
     offset: _builtins.int
     """Only without a group."""
     max_unacknowledged: _builtins.int
-    """The broker pauses while so many records, or 4 MiB, are unacknowledged. At most 100,000. 0 selects
-    2,000, or with `encoded`, only the limit in bytes. A partition whose records stay unacknowledged
-    leaves room for the others.
+    """The broker pauses while so many records are unacknowledged. At most 100,000. 0 selects 2,000, or
+    with `encoded`, no limit. It also pauses at 4 MiB, or with `encoded`, at 16 MiB, where each record
+    counts 64 bytes more. One of several partitions pauses once it holds as much as is still free, so
+    a partition whose records stay unacknowledged leaves room for the others.
     """
     skip_deleted: _builtins.bool
     """Continue at the first remaining record if unread ones were deleted, for example by retention.

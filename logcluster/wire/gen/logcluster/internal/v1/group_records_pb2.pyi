@@ -217,6 +217,7 @@ class MemberValue(_message.Message):
     JOINED_MS_FIELD_NUMBER: _builtins.int
     PRINCIPAL_FIELD_NUMBER: _builtins.int
     ROLES_FIELD_NUMBER: _builtins.int
+    PROCESS_FIELD_NUMBER: _builtins.int
     instance_id: _builtins.str
     rack_id: _builtins.str
     client_id: _builtins.str
@@ -228,6 +229,8 @@ class MemberValue(_message.Message):
     joined_ms: _builtins.int
     principal: _builtins.str
     """The principal whose permissions determine what the member may read."""
+    process: _builtins.str
+    """Only for display."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -247,10 +250,11 @@ class MemberValue(_message.Message):
         joined_ms: _builtins.int = ...,
         principal: _builtins.str = ...,
         roles: _abc.Iterable[_builtins.str] | None = ...,
+        process: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignor", b"assignor", "client_host", b"client_host", "client_id", b"client_id", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "principal", b"principal", "rack_id", b"rack_id", "rebalance_timeout_ms", b"rebalance_timeout_ms", "roles", b"roles", "session_timeout_ms", b"session_timeout_ms", "topic_regex", b"topic_regex", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignor", b"assignor", "client_host", b"client_host", "client_id", b"client_id", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "principal", b"principal", "process", b"process", "rack_id", b"rack_id", "rebalance_timeout_ms", b"rebalance_timeout_ms", "roles", b"roles", "session_timeout_ms", b"session_timeout_ms", "topic_regex", b"topic_regex", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
