@@ -30,9 +30,11 @@ class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
         return await self._sending.send(caller_of(context), request, timeout_ms=remaining_ms(context))
 
     async def Receive(self, request: pb.ReceiveRequest, context: Any) -> pb.ReceiveResponse:  # noqa: N802
-        records, lease_ms = await self._working.receive(caller_of(context), request, context.time_remaining)
-        response = pb.ReceiveResponse(lease_ms=lease_ms)
-        await add_leases(response.leases.add, records, self._backend.turns)
+        work = await self._working.receive(caller_of(context), request, context.time_remaining)
+        response = pb.ReceiveResponse(
+            lease_ms=work.lease_ms, time_limit_ms=work.time_limit_ms, may_prefetch=work.may_prefetch
+        )
+        await add_leases(response.leases.add, work.records, self._backend.turns)
         return response
 
     async def Settle(self, request: pb.SettleRequest, context: Any) -> pb.SettleResponse:  # noqa: N802

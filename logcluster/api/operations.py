@@ -171,6 +171,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "ApplyActions": Operation.ACT_AS_NODE,
         "AcceptLeases": Operation.ACT_AS_NODE,
         "AbandonLeases": Operation.ACT_AS_NODE,
+        "ReportWorkers": Operation.ACT_AS_NODE,
     },
     "logcluster.internal.v1.MqttShardService": {
         "AttachMqttListener": Operation.ACT_AS_NODE,

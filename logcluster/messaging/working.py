@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from logcluster.broker.leases.ports import LeasedRecord
 from logcluster.broker.requests.access import Operation
-from logcluster.broker.requests.leases import LeaseRequests, TimeRemaining
+from logcluster.broker.requests.leases import LeaseRequests, ReceivedWork, TimeRemaining
 from logcluster.messaging.backend import Backend
 from logcluster.model.caller import Caller
 from logcluster.model.queues import LeaseOutcome
@@ -20,14 +19,14 @@ class Working:
 
     async def receive(
         self, caller: Caller, request: pb.ReceiveRequest, time_remaining_s: TimeRemaining
-    ) -> tuple[list[LeasedRecord], int]:
+    ) -> ReceivedWork:
         """See `LeaseRequests.receive_work`."""
         await self._admit(caller, request.topic)
         request.attempt_id = request.attempt_id or self._backend.entropy.random_id().hex()
-        records, lease_ms = await self._leases.receive_work(caller, request, time_remaining_s)
-        if not records and request.max_wait_ms:
+        work = await self._leases.receive_work(caller, request, time_remaining_s)
+        if not work.records and request.max_wait_ms:
             self._backend.check_current()  # a broker that is cut off would report an empty queue for ever
-        return records, lease_ms
+        return work
 
     async def settle(self, caller: Caller, request: pb.SettleRequest) -> list[LeaseOutcome]:
         """See `LeaseRequests.settle`."""

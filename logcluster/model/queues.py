@@ -235,6 +235,7 @@ class QueuePolicy:
         dead_letter_topic: by default `dlq.GROUP`.
         expired_action: the action for records that outlive their time to live or the topic's retention.
         lock_duration_ms: how long an acquired record stays locked.
+        time_limit_ms: how long a delivery may last, whatever its renewals; 0 means no limit.
         in_flight_count_max: the maximum number of acquired records per partition.
         start: where a new queue starts. Partitions that are added later start at their first record.
         redelivery: "plain" makes a failed record available at once, without a delay or isolation.
@@ -255,6 +256,7 @@ class QueuePolicy:
     dead_letter_topic: str = ""
     expired_action: Literal["dead-letter", "drop", "route"] = "dead-letter"
     lock_duration_ms: int = 30_000
+    time_limit_ms: int = 0
     in_flight_count_max: int = 10_000
     start: Literal["earliest", "latest"] = "earliest"
     is_paused: bool = False

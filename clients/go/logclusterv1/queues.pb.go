@@ -201,7 +201,9 @@ type OpenQueueSessionRequest struct {
 	// The records that the session already holds. Send this after a leader change or a lost response.
 	// In each listed partition, the session keeps only these records; the rest return to the queue
 	// without counting as failures. Other partitions are not affected.
-	Held          []*HeldRecords `protobuf:"bytes,5,rep,name=held,proto3" json:"held,omitempty"`
+	Held []*HeldRecords `protobuf:"bytes,5,rep,name=held,proto3" json:"held,omitempty"`
+	// The worker fails deliveries that take too long, so its long ones are not reported as stalls.
+	HasTimeLimit  bool `protobuf:"varint,6,opt,name=has_time_limit,json=hasTimeLimit,proto3" json:"has_time_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -269,6 +271,13 @@ func (x *OpenQueueSessionRequest) GetHeld() []*HeldRecords {
 		return x.Held
 	}
 	return nil
+}
+
+func (x *OpenQueueSessionRequest) GetHasTimeLimit() bool {
+	if x != nil {
+		return x.HasTimeLimit
+	}
+	return false
 }
 
 type HeldRecords struct {
@@ -400,7 +409,7 @@ func (x *HeldRange) GetDeliveryCount() int32 {
 	return 0
 }
 
-// Sent when the session starts, when one of the first three fields changes, and when a partition of the
+// Sent when the session starts, when the policy or the stalls change, and when a partition of the
 // session's topics is created or has a new leader. A broker that has lost contact with the controller
 // sends it every second. After each one but the first, look up the leaders again.
 type OpenQueueSessionResponse struct {
@@ -413,8 +422,11 @@ type OpenQueueSessionResponse struct {
 	// The offset of this broker's metadata. Leaders from a `GetMetadataResponse` with a lower offset may
 	// be outdated.
 	MetadataOffset int64 `protobuf:"varint,4,opt,name=metadata_offset,json=metadataOffset,proto3" json:"metadata_offset,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// If not 0, the leader fails a delivery that lasts longer, even if its lock is renewed. Return
+	// records that have not started within a second.
+	TimeLimitMs   int64 `protobuf:"varint,5,opt,name=time_limit_ms,json=timeLimitMs,proto3" json:"time_limit_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OpenQueueSessionResponse) Reset() {
@@ -475,6 +487,13 @@ func (x *OpenQueueSessionResponse) GetMetadataOffset() int64 {
 	return 0
 }
 
+func (x *OpenQueueSessionResponse) GetTimeLimitMs() int64 {
+	if x != nil {
+		return x.TimeLimitMs
+	}
+	return 0
+}
+
 // The reason why a queue makes no progress in one partition. The queue recovers automatically when
 // the cause is resolved.
 type QueueStall struct {
@@ -482,8 +501,8 @@ type QueueStall struct {
 	Group     string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Topic     string                 `protobuf:"bytes,2,opt,name=topic,proto3" json:"topic,omitempty"`
 	Partition int32                  `protobuf:"varint,3,opt,name=partition,proto3" json:"partition,omitempty"`
-	// "state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked" or
-	// "in-flight-limit". More values may be added.
+	// "state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked",
+	// "in-flight-limit" or "long-delivery". More values may be added.
 	Reason  string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	// Human-readable advice for an operator.
@@ -2575,14 +2594,15 @@ var File_logcluster_v1_queues_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x1alogcluster/v1/queues.proto\x12\rlogcluster.v1\x1a\x18logcluster/v1/data.proto\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\x1a logcluster/v1/transactions.proto\"\xc7\x01\n" +
+	"\x1alogcluster/v1/queues.proto\x12\rlogcluster.v1\x1a\x18logcluster/v1/data.proto\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\x1a logcluster/v1/transactions.proto\"\xed\x01\n" +
 	"\x17OpenQueueSessionRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
 	"\x06topics\x18\x02 \x03(\tR\x06topics\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x03 \x01(\tR\tsessionId\x12/\n" +
 	"\x05order\x18\x04 \x01(\x0e2\x19.logcluster.v1.QueueOrderR\x05order\x12.\n" +
-	"\x04held\x18\x05 \x03(\v2\x1a.logcluster.v1.HeldRecordsR\x04held\"\x8e\x01\n" +
+	"\x04held\x18\x05 \x03(\v2\x1a.logcluster.v1.HeldRecordsR\x04held\x12$\n" +
+	"\x0ehas_time_limit\x18\x06 \x01(\bR\fhasTimeLimit\"\x8e\x01\n" +
 	"\vHeldRecords\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x19\n" +
@@ -2592,12 +2612,13 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\ffirst_offset\x18\x01 \x01(\x03R\vfirstOffset\x12\x1f\n" +
 	"\vlast_offset\x18\x02 \x01(\x03R\n" +
 	"lastOffset\x12%\n" +
-	"\x0edelivery_count\x18\x03 \x01(\x05R\rdeliveryCount\"\xbd\x01\n" +
+	"\x0edelivery_count\x18\x03 \x01(\x05R\rdeliveryCount\"\xe1\x01\n" +
 	"\x18OpenQueueSessionResponse\x12(\n" +
 	"\x10lock_duration_ms\x18\x01 \x01(\x05R\x0elockDurationMs\x12\x1b\n" +
 	"\tis_paused\x18\x02 \x01(\bR\bisPaused\x121\n" +
 	"\x06stalls\x18\x03 \x03(\v2\x19.logcluster.v1.QueueStallR\x06stalls\x12'\n" +
-	"\x0fmetadata_offset\x18\x04 \x01(\x03R\x0emetadataOffset\"\x9c\x01\n" +
+	"\x0fmetadata_offset\x18\x04 \x01(\x03R\x0emetadataOffset\x12\"\n" +
+	"\rtime_limit_ms\x18\x05 \x01(\x03R\vtimeLimitMs\"\x9c\x01\n" +
 	"\n" +
 	"QueueStall\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +

@@ -73,7 +73,15 @@ class LeaseLeader:
         if queue.is_holding_back or request.is_search:
             count = 0
         now_ms, wall_ms = self._clock.monotonic_ms(), self._clock.now_ms()
-        leases = core.lease(count, request.lease_ms, request.attempt, now_ms, wall_ms, call_id=request.call_id)
+        leases = core.lease(
+            count,
+            request.lease_ms,
+            request.attempt,
+            now_ms,
+            wall_ms,
+            call_id=request.call_id,
+            concurrency=request.worker.concurrency,
+        )
         queue.look_again()
         response = pb.StartLeasesResponse()
         if not leases:
@@ -84,6 +92,7 @@ class LeaseLeader:
             return response
         key = core.leases.key = core.leases.key or self._new_key()
         by_offset = {lease.offset: lease for lease in leases}
+        response.may_prefetch = core.may_prefetch(by_offset)
         try:
             portions, _, _ = await queue.reader.take(list(by_offset))
             sent, size_bytes = _fill(response.records, portions, by_offset, core)
@@ -268,6 +277,7 @@ def _settlement(action: messaging_pb2.ReceiptAction, offset: int, delivery_count
         delay_ms=action.delay_ms if action.HasField("delay_ms") else None,
         error=action.reason.partition(": ")[0],
         reason=action.reason,
+        traceback=action.traceback,
     )
 
 

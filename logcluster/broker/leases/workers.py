@@ -19,7 +19,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.fan_out import fan_out
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2 as pb
-from logcluster.wire.gen.logcluster.v1.messaging_pb2 import ReceiptAction
+from logcluster.wire.gen.logcluster.v1.messaging_pb2 import ReceiptAction, WorkerInfo
 from logcluster.wire.transaction_identity import transaction_to_message
 
 PATIENCE_MS: Final = 1_000
@@ -49,6 +49,14 @@ class Demand(NamedTuple):
     size_bytes_max: int
     lease_ms: int
     attempt_id: str
+    worker: WorkerInfo
+
+
+class Work(NamedTuple):
+    """What one receive has got: at least one record."""
+
+    records: list[LeasedRecord]
+    may_prefetch: bool
 
 
 class _Slow(NamedTuple):
@@ -77,12 +85,12 @@ class LeaseWorkers:
         self._new_id = new_id
         self._slow: dict[tuple[LeasedQueue, int], _Slow] = {}
 
-    async def receive(self, demand: Demand, *, wait_ms: int, is_retry: bool) -> list[LeasedRecord]:
+    async def receive(self, demand: Demand, *, wait_ms: int, is_retry: bool) -> Work | None:
         """Lease records of one partition, or wait for some. Cancellation: new leases are given back."""
         router, queue = self._router, demand.queue
         deadline_ms = self._clock.monotonic_ms() + wait_ms
-        if is_retry and (records := await self._search(demand)):
-            return records
+        if is_retry and (work := await self._search(demand)):
+            return work
         partitions = router.partitions(queue, attempt_of(demand.attempt_id))
         asked = [partition for partition in partitions if not self._is_slow(queue, partition)]
         if wait_ms >= PATIENCE_MS:
@@ -90,39 +98,39 @@ class LeaseWorkers:
         while True:
             for partition in asked:
                 start = self._start if len(partitions) == 1 else self._start_unless_slow
-                if records := await start(demand, partition):
-                    return records
+                if work := await start(demand, partition):
+                    return work
             remaining_ms = deadline_ms - self._clock.monotonic_ms()
             if remaining_ms <= 0 or router.is_ending:
-                return [] if wait_ms else await self._start_slow(demand, partitions)
+                return None if wait_ms else await self._start_slow(demand, partitions)
             partitions = router.partitions(queue, 0)
             if len(partitions) < router.partition_count(queue):
                 remaining_ms = min(remaining_ms, LEADERLESS_WAIT_MS)
             woken = await router.wait(queue, partitions, demand.count_max, remaining_ms)
             asked = [] if woken is None else [woken]
 
-    async def _search(self, demand: Demand) -> list[LeasedRecord]:
+    async def _search(self, demand: Demand) -> Work | None:
         """Return the leases of a lost response. New records of another partition would leave them to fail."""
-        found: list[LeasedRecord] = []
+        found: list[Work] = []
 
         async def search(partition: int) -> None:
             with suppress(LogClusterError):
-                records = await self._lease(_request(demand, partition, is_search=True))
-                if records and not found:
-                    found.extend(records)
+                work = await self._lease(_request(demand, partition, is_search=True))
+                if work and not found:
+                    found.append(work)
                     if not timeout.expired():
                         timeout.reschedule(0)
 
         with suppress(TimeoutError):
             async with asyncio.timeout(SEARCH_MS / 1000) as timeout:
                 await fan_out(search, range(self._router.partition_count(demand.queue)), limit=CALLS_AT_ONCE_MAX)
-        return found
+        return found[0] if found else None
 
     def _is_slow(self, queue: LeasedQueue, partition: int) -> bool:
         slow = self._slow.get((queue, partition))
         return slow is not None and self._clock.monotonic_ms() < slow.until_ms
 
-    async def _start_unless_slow(self, demand: Demand, partition: int) -> list[LeasedRecord]:
+    async def _start_unless_slow(self, demand: Demand, partition: int) -> Work | None:
         key = demand.queue, partition
         patience_ms = self._slow[key].patience_ms if self._is_slow(*key) else PATIENCE_MS
         try:
@@ -132,31 +140,32 @@ class LeaseWorkers:
             self._slow[key] = _Slow(self._clock.monotonic_ms() + SLOW_MS, min(2 * patience_ms, PATIENCE_MS_MAX))
             if len(self._slow) > SLOW_COUNT_MAX:
                 del self._slow[next(iter(self._slow))]
-            return []
+            return None
 
-    async def _start_slow(self, demand: Demand, partitions: Sequence[int]) -> list[LeasedRecord]:
+    async def _start_slow(self, demand: Demand, partitions: Sequence[int]) -> Work | None:
         """Ask the partitions that were passed over, because an empty response would say that they have no records."""
         for partition in partitions:
-            if (demand.queue, partition) in self._slow and (records := await self._start(demand, partition)):
-                return records
-        return []
+            if (demand.queue, partition) in self._slow and (work := await self._start(demand, partition)):
+                return work
+        return None
 
-    async def _start(self, demand: Demand, partition: int) -> list[LeasedRecord]:
+    async def _start(self, demand: Demand, partition: int) -> Work | None:
         request = _request(demand, partition, call_id=self._new_id())
         began_ms = self._clock.monotonic_ms()
         try:
-            records = await self._lease(request)
+            work = await self._lease(request)
         except asyncio.CancelledError:
             if not self._scope.is_closed:
                 self._scope.spawn(self._abandon(request), name="abandon")
             raise
         if self._clock.monotonic_ms() - began_ms < PATIENCE_MS:
             self._slow.pop((demand.queue, partition), None)
-        return records
+        return work
 
-    async def _lease(self, request: pb.StartLeasesRequest) -> list[LeasedRecord]:
+    async def _lease(self, request: pb.StartLeasesRequest) -> Work | None:
         response = await self._call("StartLeases", self._leader.start, request)
-        return decode_leases(request.queue.partition, response.records)
+        records = decode_leases(request.queue.partition, response.records)
+        return Work(records, response.may_prefetch) if records else None
 
     async def _abandon(self, started: pb.StartLeasesRequest) -> None:
         """If this fails, the leases end by themselves."""
@@ -216,4 +225,5 @@ def _request(demand: Demand, partition: int, *, call_id: bytes = b"", is_search:
         attempt=attempt_of(demand.attempt_id, is_worker=True),
         call_id=call_id,
         is_search=is_search,
+        worker=demand.worker,
     )

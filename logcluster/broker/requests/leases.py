@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence, Sized
-from typing import Final
+from typing import Final, NamedTuple
 
 from logcluster.broker.leases.leader import SETTLEMENT_KINDS
 from logcluster.broker.leases.ports import LeasedQueue, LeasedRecord, Leases, StoredOnce
@@ -13,6 +13,7 @@ from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.named_queues import policy_of_group
+from logcluster.core.queues.prefetch import allows_prefetch
 from logcluster.model.abbreviation import NAME_LENGTH_MAX
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRecord, InvalidRequest, LogClusterError, UnknownTopicOrPartition
@@ -24,8 +25,10 @@ from logcluster.model.limits import (
     MESSAGE_ID_SIZE_BYTES_MAX,
     MIB,
     QUEUE_TEXT_LENGTH_MAX,
+    QUEUE_TRACEBACK_BYTES_MAX,
 )
 from logcluster.model.names import check_group_id
+from logcluster.model.printable import truncate_utf8
 from logcluster.model.queues import LeaseOutcome
 from logcluster.model.routing.messages import Message
 from logcluster.model.transactions import TransactionIdentity
@@ -34,6 +37,8 @@ from logcluster.wire.gen.logcluster.v1 import leases_pb2 as pb, messaging_pb2
 from logcluster.wire.record_messages import record_parts
 
 ATTEMPT_ID_LENGTH_MAX: Final = 128
+WORKER_ID_SIZE_BYTES_MAX: Final = 64
+PROCESS_SIZE_BYTES_MAX: Final = 255
 APPENDED_HEADERS_MAX: Final = 16_000
 """In one request, which is converted in one turn of the event loop."""
 WORK_SIZE_BYTES_MAX: Final = 4 * MIB
@@ -43,6 +48,15 @@ _RESPONSE_MS: Final = 500
 LeasedRecords = list[LeasedRecord]
 TimeRemaining = Callable[[], float | None]
 """Returns the seconds until the caller gives up, or None if it has no deadline."""
+
+
+class ReceivedWork(NamedTuple):
+    """The fields of a `ReceiveResponse`."""
+
+    records: LeasedRecords
+    lease_ms: int
+    time_limit_ms: int
+    may_prefetch: bool
 
 
 class LeaseRequests:
@@ -83,19 +97,22 @@ class LeaseRequests:
 
     async def receive_work(
         self, caller: Caller, request: messaging_pb2.ReceiveRequest, time_remaining_s: TimeRemaining
-    ) -> tuple[LeasedRecords, int]:
-        """Lease records to a worker, and also return the leases' duration. Cancellation: they are given back."""
+    ) -> ReceivedWork:
+        """Lease records to a worker. Cancellation: they are given back."""
         queue = self._queue(caller, request.group, request.topic)
         _check_receive(request)
+        _check_worker(request.worker)
         allowance = await self._quotas.fetching(caller, WORK_SIZE_BYTES_MAX, request.max_wait_ms)
         self._quotas.browsing(caller)  # after an empty response, the client would give up the leases of its attempt
         lease_ms = request.lease_ms or min(policy_of_group(self._image(), queue.group).lock_duration_ms, LEASE_MS_MAX)
-        records = await self._workers.receive(
-            Demand(queue, request.max_records, allowance.size_bytes_max, lease_ms, request.attempt_id),
+        work = await self._workers.receive(
+            Demand(queue, request.max_records, allowance.size_bytes_max, lease_ms, request.attempt_id, request.worker),
             wait_ms=_wait_ms(request.max_wait_ms, time_remaining_s()),
             is_retry=request.is_retry,
         )
-        return await self._hand_over(caller, queue, records), lease_ms
+        policy = policy_of_group(self._image(), queue.group)  # it may have changed during the wait
+        records, may_prefetch = work or ([], allows_prefetch(policy))
+        return ReceivedWork(await self._hand_over(caller, queue, records), lease_ms, policy.time_limit_ms, may_prefetch)
 
     async def _hand_over(self, caller: Caller, queue: LeasedQueue, records: LeasedRecords) -> LeasedRecords:
         if not records:
@@ -125,12 +142,16 @@ class LeaseRequests:
         """Apply the actions of a worker. Cancellation: it may be done."""
         queue = self._queue(caller, request.group, request.topic)
         _check_count(request.actions)
+        _check_worker(request.worker)
         for action in request.actions:
             if action.action not in SETTLEMENT_KINDS:
                 raise InvalidRequest(f"{action.action} is not an action", hint="set `action` for every receipt")
             if action.delay_ms < 0:
                 raise InvalidRequest(f"delay_ms must not be negative, but is {action.delay_ms}")
-            action.reason = action.reason[:QUEUE_TEXT_LENGTH_MAX]
+            if action.reason:
+                action.reason = action.reason[:QUEUE_TEXT_LENGTH_MAX]
+            if action.traceback:
+                action.traceback = truncate_utf8(action.traceback, QUEUE_TRACEBACK_BYTES_MAX)
         return await self._workers.settle(queue, request.actions)
 
     async def accept_in_transaction(
@@ -214,6 +235,13 @@ def _check_receive(request: pb.ReceiveLeasesRequest | messaging_pb2.ReceiveReque
     _check_range("lease_ms", request.lease_ms, 0, LEASE_MS_MAX)
     _check_range("max_wait_ms", request.max_wait_ms, 0, LEASE_WAIT_MS_MAX)
     _check_range("the length of attempt_id", len(request.attempt_id), 0, ATTEMPT_ID_LENGTH_MAX)
+
+
+def _check_worker(worker: messaging_pb2.WorkerInfo) -> None:
+    _check_range("the size of worker.id in bytes", len(worker.id.encode()), 0, WORKER_ID_SIZE_BYTES_MAX)
+    _check_range("the size of worker.process in bytes", len(worker.process.encode()), 0, PROCESS_SIZE_BYTES_MAX)
+    if worker.concurrency < 0 or worker.time_limit_ms < 0:
+        raise InvalidRequest("worker.concurrency and worker.time_limit_ms must not be negative")
 
 
 def _check_count(items: Sized) -> None:

@@ -31,6 +31,7 @@ from logcluster.core.queues.lease_settlements import LeaseSettlements
 from logcluster.core.queues.leases import Lease, Leases
 from logcluster.core.queues.memory import Pressure, records_size_bytes, texts_size_bytes
 from logcluster.core.queues.parking import Parking
+from logcluster.core.queues.prefetch import may_wait
 from logcluster.core.queues.priorities import priorities_for
 from logcluster.core.queues.read_ahead import THROTTLED_COUNT, ReadAhead
 from logcluster.core.queues.refusals import ENDED_OTHERWISE, join_refusals, refusal_of_ended, refusal_of_finished
@@ -469,9 +470,21 @@ class QueuePartitionState:
         return self._hand_out(session, offsets, now_ms, wall_ms) if offsets else _NOTHING
 
     def lease(
-        self, count_max: int, duration_ms: int, attempt: int, now_ms: int, wall_ms: int, *, call_id: bytes = b""
+        self,
+        count_max: int,
+        duration_ms: int,
+        attempt: int,
+        now_ms: int,
+        wall_ms: int,
+        *,
+        call_id: bytes = b"",
+        concurrency: int = 0,
     ) -> list[Lease]:
-        """Lease available records, in offset order. A repeated `attempt` other than 0 gets its leases again."""
+        """Lease available records, in offset order. A repeated `attempt` other than 0 gets its leases again.
+
+        Args:
+            concurrency: if not 0, a worker gets further records only if it may prefetch them.
+        """
         self._note_order()
         may_deliver = self._may_deliver(now_ms, wall_ms)
         if attempt and (repeated := self.leases.repeat(attempt, duration_ms, now_ms, wall_ms)):
@@ -479,7 +492,7 @@ class QueuePartitionState:
         if not may_deliver or (count := min(count_max, self._free_count())) <= 0:
             return []
         offsets = self._backlog.alone.take(1) or (
-            self._take(count, wall_ms)
+            self._take_for_worker(count, concurrency or count, wall_ms)
             if is_worker_attempt(attempt)
             else self.leases.take_in_order(lambda wanted: self._take(wanted, wall_ms), count, wall_ms)
         )
@@ -488,6 +501,21 @@ class QueuePartitionState:
         self._read_ahead.active_ms = now_ms
         term = LeaseTerm(wall_ms, wall_ms + duration_ms, duration_ms, attempt)
         return self.leases.start(offsets, term, now_ms, call_id)
+
+    def _take_for_worker(self, count: int, concurrency: int, wall_ms: int) -> list[int]:
+        offsets = self._take(min(count, concurrency), wall_ms)
+        ahead_count = min(count, self._prefetch_room()) - len(offsets)
+        if ahead_count > 0 and may_wait(self._policy, self._backlog.delivery_states.kept, offsets):
+            offsets += self._take(ahead_count, wall_ms)
+        return offsets
+
+    def _prefetch_room(self) -> int:
+        """Half of the in-flight limit is kept for records that start at once."""
+        return self._free_count() - self._policy.in_flight_count_max // 2
+
+    def may_prefetch(self, offsets: Iterable[int]) -> bool:
+        """Whether the worker that has just leased these records may hold more than it can start."""
+        return self._prefetch_room() >= 0 and may_wait(self._policy, self._backlog.delivery_states.kept, offsets)
 
     @property
     def has_in_flight_room(self) -> bool:

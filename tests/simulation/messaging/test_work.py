@@ -59,9 +59,12 @@ class Scene(Relays):
             await self.producer.send("jobs", value.encode(), partition=partition, key=key)
         await self.producer.flush()
 
-    async def receive(self, count=10, *, via=None, **fields):
+    async def ask(self, count=10, *, via=None, **fields):
         request = pb.ReceiveRequest(group="g", topic="jobs", max_records=count, **fields)
-        return list((await self.clients[self.entry if via is None else via].stub.Receive(request, timeout=90)).leases)
+        return await self.clients[self.entry if via is None else via].stub.Receive(request, timeout=90)
+
+    async def receive(self, count=10, **fields):
+        return list((await self.ask(count, **fields)).leases)
 
     async def settle(self, action, lease, **fields):
         one = pb.ReceiptAction(receipt=lease.receipt, action=f"SETTLE_ACTION_{action.upper()}", **fields)
@@ -163,7 +166,7 @@ async def test_dead_letters_equal_those_of_a_python_worker(scene):
     await scene.send("rejected", "failed", "named")
     rejected, failed, named = await scene.receive()
     await scene.settle("reject", rejected, reason="é" * 100_000)
-    await scene.settle("retry", named, reason="BadOrder: no customer")
+    await scene.settle("retry", named, reason="BadOrder: no customer", traceback="at ship\n" + "é" * 100_000)
     await scene.settle("retry", failed, reason="first")
     await scene.settle("retry", *await scene.receive(), reason="second")
     async with scene.client.queue("jobs", group="g") as queue:
@@ -184,7 +187,35 @@ async def test_dead_letters_equal_those_of_a_python_worker(scene):
     }
     assert (by_offset[0], by_offset[1]) == (by_offset[3], by_offset[4])
     assert b"BadOrder: no customer" in by_offset[2].values()
+    assert by_offset[2]["dlq.traceback"].decode().startswith("at ship\né")
+    assert len(by_offset[2]["dlq.traceback"]) <= 8192
     assert [await scene.settle(action, rejected) for action in ("reject", "acknowledge")] == ["finished", "expired"]
+
+
+@scenario(retry_backoff_ms=0)
+async def test_a_worker_prefetches_only_records_that_waiting_cannot_harm(scene):
+    async def ask(**fields):
+        response = await scene.ask(worker=pb.WorkerInfo(id="w", concurrency=2), **fields)
+        return len(response.leases), response.may_prefetch
+
+    assert await ask() == (0, True)
+    await scene.send(*"abcd")
+    assert await ask(lease_ms=100) == (4, True)
+    await scene.world.sleep_ms(200)
+    assert [await ask(), await ask()] == [(2, False), (2, False)]
+
+    await scene.send(*"x" * 40)
+    for name, harmful, harmless in (("priority_max", 3, 0), ("delivery_count_limit", 2, 3), ("in_flight_max", 12, 36)):
+        await scene.configure(**{name: harmful})
+        assert await ask(max_wait_ms=1_000) == (2, False), name
+        await scene.configure(**{name: harmless})
+    assert await ask() == (8, True)  # up to half of the in-flight limit
+
+    await scene.configure(in_flight_max=1_000)
+    await scene.settle("retry", *await scene.receive(1))
+    assert await ask() == (2, False)  # two losses would end that record
+    assert await ask() == (10, True)
+    assert await error_of(scene.ask(worker=pb.WorkerInfo(id="x" * 65))) is InvalidRequest
 
 
 @scenario(order_by_key="true", in_flight_max=2, paused="true", record_lock_duration_ms=86_400_000)

@@ -113,11 +113,14 @@ class OpenQueueSessionRequest(_message.Message):
     SESSION_ID_FIELD_NUMBER: _builtins.int
     ORDER_FIELD_NUMBER: _builtins.int
     HELD_FIELD_NUMBER: _builtins.int
+    HAS_TIME_LIMIT_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     session_id: _builtins.str
     """A UUID that the worker generates and uses with all brokers."""
     order: Global___QueueOrder.ValueType
     """All workers of a queue must request the same order."""
+    has_time_limit: _builtins.bool
+    """The worker fails deliveries that take too long, so its long ones are not reported as stalls."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -135,10 +138,11 @@ class OpenQueueSessionRequest(_message.Message):
         session_id: _builtins.str = ...,
         order: Global___QueueOrder.ValueType = ...,
         held: _abc.Iterable[Global___HeldRecords] | None = ...,
+        has_time_limit: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "held", b"held", "order", b"order", "session_id", b"session_id", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "has_time_limit", b"has_time_limit", "held", b"held", "order", b"order", "session_id", b"session_id", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -202,7 +206,7 @@ Global___HeldRange: _TypeAlias = HeldRange  # noqa: Y015
 
 @_typing.final
 class OpenQueueSessionResponse(_message.Message):
-    """Sent when the session starts, when one of the first three fields changes, and when a partition of the
+    """Sent when the session starts, when the policy or the stalls change, and when a partition of the
     session's topics is created or has a new leader. A broker that has lost contact with the controller
     sends it every second. After each one but the first, look up the leaders again.
     """
@@ -213,12 +217,17 @@ class OpenQueueSessionResponse(_message.Message):
     IS_PAUSED_FIELD_NUMBER: _builtins.int
     STALLS_FIELD_NUMBER: _builtins.int
     METADATA_OFFSET_FIELD_NUMBER: _builtins.int
+    TIME_LIMIT_MS_FIELD_NUMBER: _builtins.int
     lock_duration_ms: _builtins.int
     """A record returns to the queue if its lock is not renewed within this time."""
     is_paused: _builtins.bool
     metadata_offset: _builtins.int
     """The offset of this broker's metadata. Leaders from a `GetMetadataResponse` with a lower offset may
     be outdated.
+    """
+    time_limit_ms: _builtins.int
+    """If not 0, the leader fails a delivery that lasts longer, even if its lock is renewed. Return
+    records that have not started within a second.
     """
     @_builtins.property
     def stalls(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueStall]:
@@ -231,10 +240,11 @@ class OpenQueueSessionResponse(_message.Message):
         is_paused: _builtins.bool = ...,
         stalls: _abc.Iterable[Global___QueueStall] | None = ...,
         metadata_offset: _builtins.int = ...,
+        time_limit_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_paused", b"is_paused", "lock_duration_ms", b"lock_duration_ms", "metadata_offset", b"metadata_offset", "stalls", b"stalls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_paused", b"is_paused", "lock_duration_ms", b"lock_duration_ms", "metadata_offset", b"metadata_offset", "stalls", b"stalls", "time_limit_ms", b"time_limit_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -258,8 +268,8 @@ class QueueStall(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     reason: _builtins.str
-    """"state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked" or
-    "in-flight-limit". More values may be added.
+    """"state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked",
+    "in-flight-limit" or "long-delivery". More values may be added.
     """
     message: _builtins.str
     hint: _builtins.str

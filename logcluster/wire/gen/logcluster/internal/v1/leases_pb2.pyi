@@ -110,6 +110,7 @@ class StartLeasesRequest(_message.Message):
     CALL_ID_FIELD_NUMBER: _builtins.int
     IS_SEARCH_FIELD_NUMBER: _builtins.int
     SIZE_BYTES_MAX_FIELD_NUMBER: _builtins.int
+    WORKER_FIELD_NUMBER: _builtins.int
     count_max: _builtins.int
     lease_ms: _builtins.int
     attempt: _builtins.int
@@ -122,6 +123,8 @@ class StartLeasesRequest(_message.Message):
     """The approximate size limit of the response. 0 selects the largest."""
     @_builtins.property
     def queue(self) -> Global___LedPartition: ...
+    @_builtins.property
+    def worker(self) -> _messaging_pb2.WorkerInfo: ...
     def __init__(
         self,
         *,
@@ -132,10 +135,11 @@ class StartLeasesRequest(_message.Message):
         call_id: _builtins.bytes = ...,
         is_search: _builtins.bool = ...,
         size_bytes_max: _builtins.int = ...,
+        worker: _messaging_pb2.WorkerInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "worker", b"worker"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "call_id", b"call_id", "count_max", b"count_max", "is_search", b"is_search", "lease_ms", b"lease_ms", "queue", b"queue", "size_bytes_max", b"size_bytes_max"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "call_id", b"call_id", "count_max", b"count_max", "is_search", b"is_search", "lease_ms", b"lease_ms", "queue", b"queue", "size_bytes_max", b"size_bytes_max", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -147,8 +151,11 @@ class StartLeasesResponse(_message.Message):
 
     RECORDS_FIELD_NUMBER: _builtins.int
     IS_AT_LIMIT_FIELD_NUMBER: _builtins.int
+    MAY_PREFETCH_FIELD_NUMBER: _builtins.int
     is_at_limit: _builtins.bool
     """Nothing was leased because of `queue.in.flight.max`."""
+    may_prefetch: _builtins.bool
+    """As in logcluster.v1.ReceiveResponse."""
     @_builtins.property
     def records(self) -> Global___LeasedBatches: ...
     def __init__(
@@ -156,10 +163,11 @@ class StartLeasesResponse(_message.Message):
         *,
         records: Global___LeasedBatches | None = ...,
         is_at_limit: _builtins.bool = ...,
+        may_prefetch: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["records", b"records"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_at_limit", b"is_at_limit", "records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_at_limit", b"is_at_limit", "may_prefetch", b"may_prefetch", "records", b"records"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -457,19 +465,23 @@ class ApplyActionsRequest(_message.Message):
 
     QUEUE_FIELD_NUMBER: _builtins.int
     ACTIONS_FIELD_NUMBER: _builtins.int
+    WORKER_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def queue(self) -> Global___LedPartition: ...
     @_builtins.property
     def actions(self) -> _containers.RepeatedCompositeFieldContainer[_messaging_pb2.ReceiptAction]: ...
+    @_builtins.property
+    def worker(self) -> _messaging_pb2.WorkerInfo: ...
     def __init__(
         self,
         *,
         queue: Global___LedPartition | None = ...,
         actions: _abc.Iterable[_messaging_pb2.ReceiptAction] | None = ...,
+        worker: _messaging_pb2.WorkerInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "worker", b"worker"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["actions", b"actions", "queue", b"queue"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["actions", b"actions", "queue", b"queue", "worker", b"worker"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -585,3 +597,66 @@ class AbandonLeasesResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AbandonLeasesResponse: _TypeAlias = AbandonLeasesResponse  # noqa: Y015
+
+@_typing.final
+class ReportWorkersRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUEUE_FIELD_NUMBER: _builtins.int
+    WORKERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def queue(self) -> Global___LedPartition: ...
+    @_builtins.property
+    def workers(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReportedWorker]: ...
+    def __init__(
+        self,
+        *,
+        queue: Global___LedPartition | None = ...,
+        workers: _abc.Iterable[Global___ReportedWorker] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "workers", b"workers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReportWorkersRequest: _TypeAlias = ReportWorkersRequest  # noqa: Y015
+
+@_typing.final
+class ReportedWorker(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INFO_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
+    host: _builtins.str
+    """The address that it connects from."""
+    @_builtins.property
+    def info(self) -> _messaging_pb2.WorkerInfo: ...
+    def __init__(
+        self,
+        *,
+        info: _messaging_pb2.WorkerInfo | None = ...,
+        host: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["info", b"info"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "info", b"info"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReportedWorker: _TypeAlias = ReportedWorker  # noqa: Y015
+
+@_typing.final
+class ReportWorkersResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReportWorkersResponse: _TypeAlias = ReportWorkersResponse  # noqa: Y015

@@ -67,6 +67,11 @@ class LeaderLeaseServiceStub:
                 request_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesRequest.SerializeToString,
                 response_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesResponse.FromString,
                 _registered_method=True)
+        self.ReportWorkers = channel.unary_unary(
+                '/logcluster.internal.v1.LeaderLeaseService/ReportWorkers',
+                request_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.ReportWorkersRequest.SerializeToString,
+                response_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.ReportWorkersResponse.FromString,
+                _registered_method=True)
 
 
 class LeaderLeaseServiceServicer:
@@ -142,6 +147,13 @@ class LeaderLeaseServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReportWorkers(self, request, context):
+        """Names the workers that use a queue through the calling broker. The leader lists them for a few seconds.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_LeaderLeaseServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -194,6 +206,11 @@ def add_LeaderLeaseServiceServicer_to_server(servicer, server):
                     servicer.AbandonLeases,
                     request_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesRequest.FromString,
                     response_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesResponse.SerializeToString,
+            ),
+            'ReportWorkers': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReportWorkers,
+                    request_deserializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.ReportWorkersRequest.FromString,
+                    response_serializer=logcluster_dot_internal_dot_v1_dot_leases__pb2.ReportWorkersResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -467,6 +484,33 @@ class LeaderLeaseService:
             '/logcluster.internal.v1.LeaderLeaseService/AbandonLeases',
             logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesRequest.SerializeToString,
             logcluster_dot_internal_dot_v1_dot_leases__pb2.AbandonLeasesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReportWorkers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/logcluster.internal.v1.LeaderLeaseService/ReportWorkers',
+            logcluster_dot_internal_dot_v1_dot_leases__pb2.ReportWorkersRequest.SerializeToString,
+            logcluster_dot_internal_dot_v1_dot_leases__pb2.ReportWorkersResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -50,6 +50,8 @@ class LeaderLeaseServiceStub:
     """Holds leased records for a transaction, and returns when that is stored."""
     AbandonLeases: _grpc.UnaryUnaryMultiCallable[_leases_pb2.AbandonLeasesRequest, _leases_pb2.AbandonLeasesResponse]
     """Undoes a StartLeases whose response no client will see."""
+    ReportWorkers: _grpc.UnaryUnaryMultiCallable[_leases_pb2.ReportWorkersRequest, _leases_pb2.ReportWorkersResponse]
+    """Names the workers that use a queue through the calling broker. The leader lists them for a few seconds."""
 
 @_typing.type_check_only
 class LeaderLeaseServiceAsyncStub(LeaderLeaseServiceStub):
@@ -75,6 +77,8 @@ class LeaderLeaseServiceAsyncStub(LeaderLeaseServiceStub):
     """Holds leased records for a transaction, and returns when that is stored."""
     AbandonLeases: _aio.UnaryUnaryMultiCallable[_leases_pb2.AbandonLeasesRequest, _leases_pb2.AbandonLeasesResponse]  # type: ignore[assignment]
     """Undoes a StartLeases whose response no client will see."""
+    ReportWorkers: _aio.UnaryUnaryMultiCallable[_leases_pb2.ReportWorkersRequest, _leases_pb2.ReportWorkersResponse]  # type: ignore[assignment]
+    """Names the workers that use a queue through the calling broker. The leader lists them for a few seconds."""
 
 class LeaderLeaseServiceServicer(metaclass=_abc_1.ABCMeta):
     """Requests that brokers pass to a partition's leader for their clients."""
@@ -157,5 +161,13 @@ class LeaderLeaseServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_leases_pb2.AbandonLeasesResponse, _abc.Awaitable[_leases_pb2.AbandonLeasesResponse]]:
         """Undoes a StartLeases whose response no client will see."""
+
+    @_abc_1.abstractmethod
+    def ReportWorkers(
+        self,
+        request: _leases_pb2.ReportWorkersRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_leases_pb2.ReportWorkersResponse, _abc.Awaitable[_leases_pb2.ReportWorkersResponse]]:
+        """Names the workers that use a queue through the calling broker. The leader lists them for a few seconds."""
 
 def add_LeaderLeaseServiceServicer_to_server(servicer: LeaderLeaseServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
