@@ -149,4 +149,5 @@ def _marked(marked: MarkedPartition) -> pb.CutPartition:
         end_offset=marked.end_offset,
         removed_tombstones_end=marked.removed_tombstones.offset,
         removed_tombstones_ms=marked.removed_tombstones.passed_ms,
+        boundary_offsets=marked.boundary_offsets,
     )

@@ -123,7 +123,7 @@ class QueueBoundaryServicer(queues_pb2_grpc.QueueBoundaryServiceServicer):
     ) -> pb.CheckBoundaryResponse:
         """Count the partitions that have reached a boundary. Cancellation: atomic."""
         topic_id = _topic_id(request.topic_id)
-        count = await self._count_finished(request.group, topic_id, request.expansion, request.partitions)
+        count = await self._count_finished(request.group, topic_id, request.former_count, request.partitions)
         return pb.CheckBoundaryResponse(finished_count=count)
 
 

@@ -199,6 +199,11 @@ class PartitionLog:
         """Where `leader_epoch`, or the largest known one below it, ends; None when no epoch is known."""
         return self.leader_epochs.end_offset_for(leader_epoch, self.log_end_offset)
 
+    def start_offset_for_epoch(self, leader_epoch: int) -> int:
+        """Where the records of this and later epochs begin. If that is only in the object store, the local start."""
+        end = self.end_offset_for_epoch(leader_epoch - 1)
+        return self.log_start_offset if end is None else end.end_offset
+
     def fail(self, error: LogClusterError) -> None:
         """Refuse every operation from now on; the first reason counts. Callable from any thread."""
         self._health.fail(error)

@@ -3,9 +3,10 @@
 import asyncio
 
 import pytest
-from support.sim import backups
+from support.sim import backups, standby_pair
 from support.sim.tiered_cluster import play_tiered, values as large_values
 
+from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.client.sending.partitioner import key_hash
 from logcluster.model.errors import InvalidPartitions
 
@@ -186,6 +187,67 @@ def test_a_boundary_that_is_only_in_the_object_store_keeps_the_order(restarts):
         await check_order(client, values)
 
     play_tiered(script)
+
+
+def test_a_restored_topic_keeps_the_order_and_passes_it_on_to_its_own_backup(tmp_path):
+    async def back_up(client, name):
+        await create_backup(client, backups.folder(tmp_path / name))
+
+    async def original(_world, client):
+        await grow_while_sending(client)
+        await back_up(client, "first")
+
+    async def restored(_world, client):
+        await restore_backup(client, backups.folder(tmp_path / "first"))
+        await client.admin.create_partitions("t", 6)
+        async with client.producer() as producer:
+            await send(producer, b"archive")
+        await back_up(client, "second")
+
+    async def restored_again(_world, client):
+        await restore_backup(client, backups.folder(tmp_path / "second"))
+        await check_order(client, [b"open", b"pay", b"close", b"archive"])
+
+    for script in (original, restored, restored_again):
+        backups.play(script)
+
+
+def test_records_that_follow_a_restore_to_an_earlier_time_keep_the_order(tmp_path):
+    async def original(world, client):
+        await client.admin.create_topic("t", partitions=2)
+        async with client.producer() as producer:
+            await send(producer, b"open")
+            await asyncio.sleep(1)
+            until_ms = client._open().cluster_time_ms()
+            await asyncio.sleep(1)
+            await send(producer, b"mistake")
+        await client.admin.create_partitions("t", 3)
+        await create_backup(client, backups.folder(tmp_path))
+        return until_ms
+
+    async def restored(_world, client):
+        await restore_backup(client, backups.folder(tmp_path), until_ms=until_ms)
+        async with client.producer() as producer:
+            await send(producer, b"close")
+        await check_order(client, [b"open", b"close"])
+
+    until_ms = backups.play(original)
+    backups.play(restored)
+
+
+def test_a_promoted_standby_keeps_the_order():
+    async def script(east, west):
+        await east.admin.create_topic("t", partitions=2)
+        async with east.client.producer() as producer:
+            await send(producer, b"open")
+            await west.follow_once(east)
+            await east.admin.create_partitions("t", 3)
+            await send(producer, b"close")
+        await west.follow_once(east)
+        await west.promote(east)
+        await check_order(west.client, [b"open", b"close"])
+
+    standby_pair.play(script)
 
 
 async def grow_elsewhere(world, partitions):

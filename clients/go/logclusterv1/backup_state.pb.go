@@ -86,8 +86,11 @@ type CutPartition struct {
 	RemovedTombstonesEnd int64 `protobuf:"varint,6,opt,name=removed_tombstones_end,json=removedTombstonesEnd,proto3" json:"removed_tombstones_end,omitempty"`
 	// The cluster time by which compaction had removed the records that those tombstones delete.
 	RemovedTombstonesMs int64 `protobuf:"varint,7,opt,name=removed_tombstones_ms,json=removedTombstonesMs,proto3" json:"removed_tombstones_ms,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// By the former partition count: the offset at which the topic gained partitions. An offset that
+	// is only in the object store is missing.
+	BoundaryOffsets map[int32]int64 `protobuf:"bytes,8,rep,name=boundary_offsets,json=boundaryOffsets,proto3" json:"boundary_offsets,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CutPartition) Reset() {
@@ -167,6 +170,13 @@ func (x *CutPartition) GetRemovedTombstonesMs() int64 {
 		return x.RemovedTombstonesMs
 	}
 	return 0
+}
+
+func (x *CutPartition) GetBoundaryOffsets() map[int32]int64 {
+	if x != nil {
+		return x.BoundaryOffsets
+	}
+	return nil
 }
 
 type KeepCutRequest struct {
@@ -1626,7 +1636,7 @@ const file_logcluster_v1_backup_state_proto_rawDesc = "" +
 	"\n" +
 	"CutAttempt\x12\x15\n" +
 	"\x06cut_id\x18\x01 \x01(\fR\x05cutId\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x05R\x06number\"\x96\x02\n" +
+	"\x06number\x18\x02 \x01(\x05R\x06number\"\xb7\x03\n" +
 	"\fCutPartition\x12\x19\n" +
 	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
@@ -1635,7 +1645,11 @@ const file_logcluster_v1_backup_state_proto_rawDesc = "" +
 	"\n" +
 	"end_offset\x18\x05 \x01(\x03R\tendOffset\x124\n" +
 	"\x16removed_tombstones_end\x18\x06 \x01(\x03R\x14removedTombstonesEnd\x122\n" +
-	"\x15removed_tombstones_ms\x18\a \x01(\x03R\x13removedTombstonesMs\"\xc4\x01\n" +
+	"\x15removed_tombstones_ms\x18\a \x01(\x03R\x13removedTombstonesMs\x12[\n" +
+	"\x10boundary_offsets\x18\b \x03(\v20.logcluster.v1.CutPartition.BoundaryOffsetsEntryR\x0fboundaryOffsets\x1aB\n" +
+	"\x14BoundaryOffsetsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xc4\x01\n" +
 	"\x0eKeepCutRequest\x12\x15\n" +
 	"\x06cut_id\x18\x01 \x01(\fR\x05cutId\x12%\n" +
 	"\x0echecks_leaders\x18\x02 \x01(\bR\rchecksLeaders\x12\x16\n" +
@@ -1747,7 +1761,7 @@ func file_logcluster_v1_backup_state_proto_rawDescGZIP() []byte {
 	return file_logcluster_v1_backup_state_proto_rawDescData
 }
 
-var file_logcluster_v1_backup_state_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_logcluster_v1_backup_state_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_logcluster_v1_backup_state_proto_goTypes = []any{
 	(*CutAttempt)(nil),                  // 0: logcluster.v1.CutAttempt
 	(*CutPartition)(nil),                // 1: logcluster.v1.CutPartition
@@ -1780,58 +1794,60 @@ var file_logcluster_v1_backup_state_proto_goTypes = []any{
 	(*ExportCloudQueuesResponse)(nil),   // 28: logcluster.v1.ExportCloudQueuesResponse
 	(*ImportCloudQueueRequest)(nil),     // 29: logcluster.v1.ImportCloudQueueRequest
 	(*ImportCloudQueueResponse)(nil),    // 30: logcluster.v1.ImportCloudQueueResponse
-	(*ErrorDetail)(nil),                 // 31: logcluster.v1.ErrorDetail
-	(*CloudQueueDefinition)(nil),        // 32: logcluster.v1.CloudQueueDefinition
+	nil,                                 // 31: logcluster.v1.CutPartition.BoundaryOffsetsEntry
+	(*ErrorDetail)(nil),                 // 32: logcluster.v1.ErrorDetail
+	(*CloudQueueDefinition)(nil),        // 33: logcluster.v1.CloudQueueDefinition
 }
 var file_logcluster_v1_backup_state_proto_depIdxs = []int32{
-	1,  // 0: logcluster.v1.KeepCutRequest.compacted:type_name -> logcluster.v1.CutPartition
-	1,  // 1: logcluster.v1.KeepCutResponse.overtaken:type_name -> logcluster.v1.CutPartition
-	1,  // 2: logcluster.v1.HoldRecordsRequest.partitions:type_name -> logcluster.v1.CutPartition
-	0,  // 3: logcluster.v1.HoldCoordinatorsRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	0,  // 4: logcluster.v1.MarkPartitionsRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	0,  // 5: logcluster.v1.ReleaseCoordinatorsRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	1,  // 6: logcluster.v1.ReleaseCoordinatorsResponse.partitions:type_name -> logcluster.v1.CutPartition
-	0,  // 7: logcluster.v1.ReadCutMetadataRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	0,  // 8: logcluster.v1.ReadCutStateRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	14, // 9: logcluster.v1.ReadCutStateResponse.records:type_name -> logcluster.v1.StateRecord
-	0,  // 10: logcluster.v1.EndCutRequest.attempt:type_name -> logcluster.v1.CutAttempt
-	14, // 11: logcluster.v1.StateEntity.records:type_name -> logcluster.v1.StateRecord
-	19, // 12: logcluster.v1.ImportStateRequest.entities:type_name -> logcluster.v1.StateEntity
-	26, // 13: logcluster.v1.ImportStateResponse.results:type_name -> logcluster.v1.ImportStateResult
-	31, // 14: logcluster.v1.ImportStateResult.error:type_name -> logcluster.v1.ErrorDetail
-	32, // 15: logcluster.v1.ExportCloudQueuesResponse.queues:type_name -> logcluster.v1.CloudQueueDefinition
-	32, // 16: logcluster.v1.ImportCloudQueueRequest.queue:type_name -> logcluster.v1.CloudQueueDefinition
-	2,  // 17: logcluster.v1.BackupStateService.KeepCut:input_type -> logcluster.v1.KeepCutRequest
-	4,  // 18: logcluster.v1.BackupStateService.HoldRecords:input_type -> logcluster.v1.HoldRecordsRequest
-	6,  // 19: logcluster.v1.BackupStateService.HoldCoordinators:input_type -> logcluster.v1.HoldCoordinatorsRequest
-	8,  // 20: logcluster.v1.BackupStateService.MarkPartitions:input_type -> logcluster.v1.MarkPartitionsRequest
-	10, // 21: logcluster.v1.BackupStateService.ReleaseCoordinators:input_type -> logcluster.v1.ReleaseCoordinatorsRequest
-	12, // 22: logcluster.v1.BackupStateService.ReadCutMetadata:input_type -> logcluster.v1.ReadCutMetadataRequest
-	15, // 23: logcluster.v1.BackupStateService.ReadCutState:input_type -> logcluster.v1.ReadCutStateRequest
-	17, // 24: logcluster.v1.BackupStateService.EndCut:input_type -> logcluster.v1.EndCutRequest
-	20, // 25: logcluster.v1.BackupStateService.ImportState:input_type -> logcluster.v1.ImportStateRequest
-	21, // 26: logcluster.v1.BackupStateService.ClearState:input_type -> logcluster.v1.ClearStateRequest
-	23, // 27: logcluster.v1.BackupStateService.FindDeletedTopics:input_type -> logcluster.v1.FindDeletedTopicsRequest
-	27, // 28: logcluster.v1.BackupStateService.ExportCloudQueues:input_type -> logcluster.v1.ExportCloudQueuesRequest
-	29, // 29: logcluster.v1.BackupStateService.ImportCloudQueue:input_type -> logcluster.v1.ImportCloudQueueRequest
-	3,  // 30: logcluster.v1.BackupStateService.KeepCut:output_type -> logcluster.v1.KeepCutResponse
-	5,  // 31: logcluster.v1.BackupStateService.HoldRecords:output_type -> logcluster.v1.HoldRecordsResponse
-	7,  // 32: logcluster.v1.BackupStateService.HoldCoordinators:output_type -> logcluster.v1.HoldCoordinatorsResponse
-	9,  // 33: logcluster.v1.BackupStateService.MarkPartitions:output_type -> logcluster.v1.MarkPartitionsResponse
-	11, // 34: logcluster.v1.BackupStateService.ReleaseCoordinators:output_type -> logcluster.v1.ReleaseCoordinatorsResponse
-	13, // 35: logcluster.v1.BackupStateService.ReadCutMetadata:output_type -> logcluster.v1.ReadCutMetadataResponse
-	16, // 36: logcluster.v1.BackupStateService.ReadCutState:output_type -> logcluster.v1.ReadCutStateResponse
-	18, // 37: logcluster.v1.BackupStateService.EndCut:output_type -> logcluster.v1.EndCutResponse
-	25, // 38: logcluster.v1.BackupStateService.ImportState:output_type -> logcluster.v1.ImportStateResponse
-	22, // 39: logcluster.v1.BackupStateService.ClearState:output_type -> logcluster.v1.ClearStateResponse
-	24, // 40: logcluster.v1.BackupStateService.FindDeletedTopics:output_type -> logcluster.v1.FindDeletedTopicsResponse
-	28, // 41: logcluster.v1.BackupStateService.ExportCloudQueues:output_type -> logcluster.v1.ExportCloudQueuesResponse
-	30, // 42: logcluster.v1.BackupStateService.ImportCloudQueue:output_type -> logcluster.v1.ImportCloudQueueResponse
-	30, // [30:43] is the sub-list for method output_type
-	17, // [17:30] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	31, // 0: logcluster.v1.CutPartition.boundary_offsets:type_name -> logcluster.v1.CutPartition.BoundaryOffsetsEntry
+	1,  // 1: logcluster.v1.KeepCutRequest.compacted:type_name -> logcluster.v1.CutPartition
+	1,  // 2: logcluster.v1.KeepCutResponse.overtaken:type_name -> logcluster.v1.CutPartition
+	1,  // 3: logcluster.v1.HoldRecordsRequest.partitions:type_name -> logcluster.v1.CutPartition
+	0,  // 4: logcluster.v1.HoldCoordinatorsRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	0,  // 5: logcluster.v1.MarkPartitionsRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	0,  // 6: logcluster.v1.ReleaseCoordinatorsRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	1,  // 7: logcluster.v1.ReleaseCoordinatorsResponse.partitions:type_name -> logcluster.v1.CutPartition
+	0,  // 8: logcluster.v1.ReadCutMetadataRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	0,  // 9: logcluster.v1.ReadCutStateRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	14, // 10: logcluster.v1.ReadCutStateResponse.records:type_name -> logcluster.v1.StateRecord
+	0,  // 11: logcluster.v1.EndCutRequest.attempt:type_name -> logcluster.v1.CutAttempt
+	14, // 12: logcluster.v1.StateEntity.records:type_name -> logcluster.v1.StateRecord
+	19, // 13: logcluster.v1.ImportStateRequest.entities:type_name -> logcluster.v1.StateEntity
+	26, // 14: logcluster.v1.ImportStateResponse.results:type_name -> logcluster.v1.ImportStateResult
+	32, // 15: logcluster.v1.ImportStateResult.error:type_name -> logcluster.v1.ErrorDetail
+	33, // 16: logcluster.v1.ExportCloudQueuesResponse.queues:type_name -> logcluster.v1.CloudQueueDefinition
+	33, // 17: logcluster.v1.ImportCloudQueueRequest.queue:type_name -> logcluster.v1.CloudQueueDefinition
+	2,  // 18: logcluster.v1.BackupStateService.KeepCut:input_type -> logcluster.v1.KeepCutRequest
+	4,  // 19: logcluster.v1.BackupStateService.HoldRecords:input_type -> logcluster.v1.HoldRecordsRequest
+	6,  // 20: logcluster.v1.BackupStateService.HoldCoordinators:input_type -> logcluster.v1.HoldCoordinatorsRequest
+	8,  // 21: logcluster.v1.BackupStateService.MarkPartitions:input_type -> logcluster.v1.MarkPartitionsRequest
+	10, // 22: logcluster.v1.BackupStateService.ReleaseCoordinators:input_type -> logcluster.v1.ReleaseCoordinatorsRequest
+	12, // 23: logcluster.v1.BackupStateService.ReadCutMetadata:input_type -> logcluster.v1.ReadCutMetadataRequest
+	15, // 24: logcluster.v1.BackupStateService.ReadCutState:input_type -> logcluster.v1.ReadCutStateRequest
+	17, // 25: logcluster.v1.BackupStateService.EndCut:input_type -> logcluster.v1.EndCutRequest
+	20, // 26: logcluster.v1.BackupStateService.ImportState:input_type -> logcluster.v1.ImportStateRequest
+	21, // 27: logcluster.v1.BackupStateService.ClearState:input_type -> logcluster.v1.ClearStateRequest
+	23, // 28: logcluster.v1.BackupStateService.FindDeletedTopics:input_type -> logcluster.v1.FindDeletedTopicsRequest
+	27, // 29: logcluster.v1.BackupStateService.ExportCloudQueues:input_type -> logcluster.v1.ExportCloudQueuesRequest
+	29, // 30: logcluster.v1.BackupStateService.ImportCloudQueue:input_type -> logcluster.v1.ImportCloudQueueRequest
+	3,  // 31: logcluster.v1.BackupStateService.KeepCut:output_type -> logcluster.v1.KeepCutResponse
+	5,  // 32: logcluster.v1.BackupStateService.HoldRecords:output_type -> logcluster.v1.HoldRecordsResponse
+	7,  // 33: logcluster.v1.BackupStateService.HoldCoordinators:output_type -> logcluster.v1.HoldCoordinatorsResponse
+	9,  // 34: logcluster.v1.BackupStateService.MarkPartitions:output_type -> logcluster.v1.MarkPartitionsResponse
+	11, // 35: logcluster.v1.BackupStateService.ReleaseCoordinators:output_type -> logcluster.v1.ReleaseCoordinatorsResponse
+	13, // 36: logcluster.v1.BackupStateService.ReadCutMetadata:output_type -> logcluster.v1.ReadCutMetadataResponse
+	16, // 37: logcluster.v1.BackupStateService.ReadCutState:output_type -> logcluster.v1.ReadCutStateResponse
+	18, // 38: logcluster.v1.BackupStateService.EndCut:output_type -> logcluster.v1.EndCutResponse
+	25, // 39: logcluster.v1.BackupStateService.ImportState:output_type -> logcluster.v1.ImportStateResponse
+	22, // 40: logcluster.v1.BackupStateService.ClearState:output_type -> logcluster.v1.ClearStateResponse
+	24, // 41: logcluster.v1.BackupStateService.FindDeletedTopics:output_type -> logcluster.v1.FindDeletedTopicsResponse
+	28, // 42: logcluster.v1.BackupStateService.ExportCloudQueues:output_type -> logcluster.v1.ExportCloudQueuesResponse
+	30, // 43: logcluster.v1.BackupStateService.ImportCloudQueue:output_type -> logcluster.v1.ImportCloudQueueResponse
+	31, // [31:44] is the sub-list for method output_type
+	18, // [18:31] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_backup_state_proto_init() }
@@ -1848,7 +1864,7 @@ func file_logcluster_v1_backup_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_backup_state_proto_rawDesc), len(file_logcluster_v1_backup_state_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

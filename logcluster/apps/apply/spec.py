@@ -8,6 +8,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
 from logcluster.apps.routing.entries import CatalogEntry, EntryKey
+from logcluster.core.metadata.expansions import COPIED_BOUNDARIES_KEY
 from logcluster.core.metadata.throttled_replicas import FOLLOWER_REPLICAS_KEY, LEADER_REPLICAS_KEY
 from logcluster.core.metadata.topic_config import RETENTION_START_KEY, STANDBY_SOURCE_KEY, TTL_START_KEY
 from logcluster.model.rights import Acl, QuotaKey
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 RESTORE_KEY: Final = "restore.id"
 OPERATIONAL_KEYS: Final = frozenset(
     {
+        COPIED_BOUNDARIES_KEY,
         FOLLOWER_REPLICAS_KEY,
         LEADER_REPLICAS_KEY,
         RESTORE_KEY,

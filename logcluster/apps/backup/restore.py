@@ -273,6 +273,8 @@ class _Restore:
             self._refuse_omissions(self._warnings, "the restore has stopped and its topics stay closed")
             ages = RestoredAges(self._client, config, self._warnings)
             await self._fill(targets, state, ages)
+            if self._until_ms is not None:
+                await targets.limit_boundaries()
             if state.is_whole_cluster:
                 await ages.note_prepared(targets.topics, self._read_section)
             gains_ms = await ages.apply()

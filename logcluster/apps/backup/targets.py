@@ -23,6 +23,7 @@ from logcluster.apps.backup.state.settings import read_topic_defaults
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
+from logcluster.core.metadata.expansions import COPIED_BOUNDARIES_KEY, copied_boundaries, format_boundaries
 from logcluster.core.metadata.named_queues import is_named_queue_topic
 from logcluster.core.metadata.topic_config import TTL_START_KEY
 from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, overrides_of_copy
@@ -300,6 +301,18 @@ class Targets:
             lambda target: self._admin.alter_topic(target.name, self._overrides(target)),
             count_max=CALLS_MAX,
         )
+
+    async def limit_boundaries(self) -> None:
+        """Move boundaries that a restore to a point in time has not reached to the end, where new records follow."""
+
+        async def limit(target: Target) -> None:
+            if boundaries := copied_boundaries(self.settings(target).get(COPIED_BOUNDARIES_KEY, "")):
+                leaders = (self.leader(target, index) for index in range(max(map(len, boundaries))))
+                ends = [(await restored_range(one, Writer(self.restore_id))).log_end_offset for one in leaders]
+                limited = format_boundaries([*map(min, offsets, ends)] for offsets in boundaries)
+                await self._admin.alter_topic(target.name, {COPIED_BOUNDARIES_KEY: limited})
+
+        await for_each(self.topics, limit, count_max=CALLS_MAX)
 
     async def open(self) -> None:
         """Let clients use the topics. A time to live that the restore has restarted counts from now."""

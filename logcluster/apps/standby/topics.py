@@ -18,6 +18,7 @@ from logcluster.apps.standby.plans import Existing, Recopy, plan_topics
 from logcluster.client.admin.calls import AdminCalls
 from logcluster.client.admin.topics import create_partitions, create_topic
 from logcluster.client.client import Client
+from logcluster.core.metadata.expansions import COPIED_BOUNDARIES_KEY, copied_boundaries, format_boundaries
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.core.metadata.topic_defaults import NO_DEFAULTS, overrides_of_copy, protecting_overrides
 from logcluster.model.errors import InvalidConfig, LogClusterError, UnknownTopicId, UnknownTopicOrPartition
@@ -243,6 +244,9 @@ class TopicMirror:
 
     async def _update(self, topic: CutTopic, _factor: int, config: dict[str, str]) -> None:
         found, count = self._existing[topic.name], len(topic.partitions)
+        if known := found.config.get(COPIED_BOUNDARIES_KEY):  # the source forgets an offset that leaves its disks
+            merged = copied_boundaries(known) + copied_boundaries(config.get(COPIED_BOUNDARIES_KEY, ""))
+            config = {**config, COPIED_BOUNDARIES_KEY: format_boundaries(merged)}
         changed = {key: value for key, value in config.items() if found.config.get(key) != value}
         removed = [key for key in found.config if key not in config]
         if changed or removed:

@@ -7,7 +7,7 @@ ends, whatever the client does. An attempt that has lost either reports nothing 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -18,6 +18,7 @@ from logcluster.broker.mqtt.writer import export_sessions
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.compaction.plan import PassedOffset
+from logcluster.core.metadata.expansions import Expansion
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import MetadataRecord
@@ -47,6 +48,7 @@ class MarkedPartition(NamedTuple):
     start_offset: int
     end_offset: int
     removed_tombstones: PassedOffset
+    boundary_offsets: Mapping[int, int]
 
 
 class Marks(NamedTuple):
@@ -69,10 +71,18 @@ def has_settled(leadership: Leadership) -> bool:
     return leadership.replica.high_watermark >= leadership.state.epoch_start_offset
 
 
-def _mark(partition: Partition, leadership: Leadership) -> MarkedPartition:
+def _mark(partition: Partition, leadership: Leadership, expansions: Sequence[Expansion] = ()) -> MarkedPartition:
     start_offset, end_offset = partition.replica.start_offset, partition.high_watermark
-    removed = partition.log.compaction.removed
-    return MarkedPartition(partition.topic_id_partition, leadership.leader_epoch, start_offset, end_offset, removed)
+    log, index, boundaries = partition.log, partition.replica.index, {}
+    for epochs in expansions:
+        if index < len(epochs) and epochs[index] <= leadership.leader_epoch:
+            offset = log.start_offset_for_epoch(epochs[index])
+            if offset <= start_offset:
+                boundaries[len(epochs)] = 0  # stays the same while retention moves the start
+            elif offset > log.log_start_offset:
+                boundaries[len(epochs)] = offset
+    place, removed = partition.topic_id_partition, log.compaction.removed
+    return MarkedPartition(place, leadership.leader_epoch, start_offset, end_offset, removed, boundaries)
 
 
 class _FrozenShard:
@@ -141,18 +151,19 @@ class Attempt:
             if leader.state == "active":
                 self._frozen[shard.partition.topic_id_partition] = _FrozenShard(shard, leader)
 
-    def mark(self, partitions: Iterable[Partition]) -> None:
+    def mark(self, partitions: Iterable[Partition], image: MetadataImage) -> None:
         """Record the offsets of the user partitions that this broker leads."""
         self._check_alive()
         if self._metadata is not None:
             raise InvalidRequest("the coordinators have already been released")
         self._marked_ms = self._clock.now_ms()
         self._marked = [
-            _mark(partition, leadership)
+            _mark(partition, leadership, topic.expansions)
             for partition in partitions
             if (leadership := partition.leadership) is not None
             and has_settled(leadership)
             and not is_internal(partition.topic)
+            and (topic := image.topics.get(partition.replica.topic_id)) is not None
         ]
 
     def release(self, image: MetadataImage) -> Marks:

@@ -152,7 +152,7 @@ class LocalCuts:
 
     def mark(self, attempt_id: AttemptId) -> None:
         """See `Attempt.mark`."""
-        self.attempt(attempt_id).mark(self._replicas.partitions)
+        self.attempt(attempt_id).mark(self._replicas.partitions, self._image())
 
     def release(self, attempt_id: AttemptId) -> Marks:
         """See `Attempt.release`."""

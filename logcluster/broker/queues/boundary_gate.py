@@ -13,7 +13,7 @@ import grpc
 
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.core.metadata.expansions import Expansion
+from logcluster.core.metadata.expansions import Boundary
 from logcluster.model.backoff import Backoff
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
@@ -42,14 +42,14 @@ class BoundaryGate:
         group: str,
         leadership: Leadership,
         environment: Environment,
-        expansions: Sequence[Expansion],
+        boundaries: Sequence[Boundary],
         *,
         may_ask: Callable[[], bool],
         on_open: Callable[[], None],
     ) -> None:
         self._group, self._leadership, self._environment = group, leadership, environment
         self._may_ask, self._on_open = may_ask, on_open
-        self._expansions = expansions
+        self._boundaries = boundaries
         self._passed_count = 0
         self._is_over = False
         self.held_offset: int | None = None
@@ -57,19 +57,23 @@ class BoundaryGate:
 
     def holds(self, header: BatchHeader) -> bool:
         """Whether the queue's next batch must wait. If so, start to ask the other partitions."""
-        if self._passed_count == len(self._expansions):
+        if self._passed_count == len(self._boundaries):
             return False
-        expansion, index = self._expansions[self._passed_count], self._leadership.replica.index
-        if index < len(expansion) and header.leader_epoch < expansion[index]:
+        (positions, is_copied), index = self._boundaries[self._passed_count], self._leadership.replica.index
+        if index < len(positions) and (header.base_offset if is_copied else header.leader_epoch) < positions[index]:
             return False
         if self.held_offset is None:
             self.held_offset = header.base_offset
             self._environment.scope.spawn(self._pass(), name=f"boundary-{index}")
         return True
 
+    @property
+    def _former_count(self) -> int:
+        return len(self._boundaries[self._passed_count].positions)
+
     async def _pass(self) -> None:
         index = self._leadership.replica.index
-        others = [other for other in range(len(self._expansions[self._passed_count])) if other != index]
+        others = [other for other in range(self._former_count) if other != index]
         backoff = Backoff(POLL_MS, POLL_MS_MAX)
         while others and not self._is_over:
             if self._may_ask():
@@ -90,7 +94,7 @@ class BoundaryGate:
                 return partitions[0]
             led = [partition for partition in partitions if leader_of(topic_id, partition) is leader]
             request = pb.CheckBoundaryRequest(
-                group=self._group, topic_id=topic_id, expansion=self._passed_count, partitions=led
+                group=self._group, topic_id=topic_id, former_count=self._former_count, partitions=led
             )
             try:
                 channel = environment.channels.channel(Endpoint(leader.host, leader.lane_port))

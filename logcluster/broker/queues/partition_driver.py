@@ -196,12 +196,12 @@ class QueuePartitionDriver:
         core.set_gap(self._expiry.gap)
         self.reader.core, self.reader.charge = core, self._charge
         topic = environment.image().topics.get(replica.topic_id)
-        if self.order == "key" and topic is not None and topic.expansions:
+        if self.order == "key" and topic is not None and (boundaries := topic.boundaries):
             self.reader.gate = BoundaryGate(
                 self.name.group,
                 self.leadership,
                 environment,
-                topic.expansions,
+                boundaries,
                 may_ask=self._may_cross_boundary,
                 on_open=self.reader.read_on,
             )

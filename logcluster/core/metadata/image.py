@@ -18,7 +18,7 @@ from typing import Final
 from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
-from logcluster.core.metadata.expansions import Expansion
+from logcluster.core.metadata.expansions import Boundary, Expansion, boundaries_of
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MIN
 from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY, OWNER_KEY, group_config_bytes
 from logcluster.core.metadata.image_records import image_records
@@ -71,6 +71,11 @@ class TopicImage:
     """The times that partitions were added, oldest first."""
     inherited: Mapping[str, str] = field(default_factory=dict)
     """Derived: the cluster-wide defaults that apply wherever `config` has no value."""
+
+    @property
+    def boundaries(self) -> list[Boundary]:
+        """Where keys have moved, in this topic or in the one that it is a copy of."""
+        return boundaries_of(self.expansions, self.settings.copied_boundaries, len(self.partitions))
 
     @property
     def settings(self) -> TopicConfig:

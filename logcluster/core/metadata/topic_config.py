@@ -26,6 +26,7 @@ from logcluster.core.metadata.config_keys import (
     ratio,
     settings_cache,
 )
+from logcluster.core.metadata.expansions import COPIED_BOUNDARIES_KEY, checked_copied_boundaries
 from logcluster.core.metadata.former_ttls import FORMER_TTLS_KEY, checked_former_ttls
 from logcluster.core.metadata.handovers import decode_handovers
 from logcluster.core.metadata.inert_configs import INERT_KEYS
@@ -101,6 +102,14 @@ CONFIG_KEYS: Final[Mapping[str, ConfigKey]] = {
             description="Codec for logcluster's producers that do not choose one, for scheduled records, and for "
             "records sent individually over gRPC. `producer` means none. A batch that would exceed "
             "max.message.bytes gets gzip, or zstd if only that fits. Batches are never recompressed.",
+        ),
+        ConfigKey(
+            name=COPIED_BOUNDARIES_KEY,
+            default="",
+            parse=Parser("string", "lists of offsets, separated by `;`", checked_copied_boundaries),
+            description="The offsets at which the original of a restored topic or a standby gained partitions. "
+            "Ordered queues observe them. Restores and standbys set it.",
+            feature_level=5,
         ),
         ConfigKey(
             name="delete.retention.ms",
@@ -372,6 +381,7 @@ class TopicConfig:
 
     cleanup_policy: str
     compression_type: str
+    copied_boundaries: str
     delete_retention_ms: int
     flush_mode: Literal["sync", "async"]
     follower_replication_throttled_replicas: str

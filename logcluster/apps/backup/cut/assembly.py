@@ -7,11 +7,13 @@ coordinator that was not held could have committed a transaction.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from logcluster.core.compaction.plan import NOTHING_PASSED, PassedOffset
+from logcluster.core.metadata.expansions import COPIED_BOUNDARIES_KEY, copied_boundaries, format_boundaries
 from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY
 from logcluster.core.metadata.records import (
     ClusterRecord,
@@ -43,6 +45,8 @@ class Report(NamedTuple):
     start_offset: int
     end_offset: int
     removed_tombstones: PassedOffset = NOTHING_PASSED
+    boundary_offsets: Mapping[int, int] = MappingProxyType({})
+    """By the former partition count."""
 
 
 class CutPartition(NamedTuple):
@@ -157,6 +161,8 @@ class CutAssembly:
                 self.left_out.append(name)
             else:
                 reports = _all_reports(name, topic)
+                if boundaries := _boundaries(topic.config.get(COPIED_BOUNDARIES_KEY, ""), reports):
+                    topic.config[COPIED_BOUNDARIES_KEY] = boundaries
                 values = {**inherited_values(name, topic.config, self._defaults, self._letter_topics), **topic.config}
                 topics.append(
                     CutTopic(
@@ -172,6 +178,16 @@ class CutAssembly:
                     )
                 )
         return tuple(topics)
+
+
+def _boundaries(copied: str, reports: Sequence[Report]) -> str:
+    """Add the topic's own boundaries to those that it has copied, if every former partition knows its offset."""
+    own = [
+        [report.boundary_offsets[count] for report in reports[:count]]
+        for count in reports[0].boundary_offsets
+        if all(count in report.boundary_offsets for report in reports[:count])
+    ]
+    return format_boundaries([*copied_boundaries(copied), *own])
 
 
 def _all_reports(name: str, topic: _Topic) -> list[Report]:

@@ -345,4 +345,5 @@ def _reports(marks: Mapping[int, pb.ReleaseCoordinatorsResponse]) -> Iterable[Re
         for item in response.partitions:
             partition = TopicIdPartition(TopicId(item.topic_id), item.partition)
             removed = PassedOffset(item.removed_tombstones_end, item.removed_tombstones_ms)
-            yield Report(broker_id, partition, item.leader_epoch, item.start_offset, item.end_offset, removed)
+            offsets, boundaries = (item.start_offset, item.end_offset), dict(item.boundary_offsets)
+            yield Report(broker_id, partition, item.leader_epoch, *offsets, removed, boundaries)

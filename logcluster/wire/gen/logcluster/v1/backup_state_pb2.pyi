@@ -48,6 +48,26 @@ Global___CutAttempt: _TypeAlias = CutAttempt  # noqa: Y015
 class CutPartition(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class BoundaryOffsetsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     PARTITION_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
@@ -55,6 +75,7 @@ class CutPartition(_message.Message):
     END_OFFSET_FIELD_NUMBER: _builtins.int
     REMOVED_TOMBSTONES_END_FIELD_NUMBER: _builtins.int
     REMOVED_TOMBSTONES_MS_FIELD_NUMBER: _builtins.int
+    BOUNDARY_OFFSETS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_epoch: _builtins.int
@@ -64,6 +85,12 @@ class CutPartition(_message.Message):
     """Compaction may have removed the tombstones below this offset."""
     removed_tombstones_ms: _builtins.int
     """The cluster time by which compaction had removed the records that those tombstones delete."""
+    @_builtins.property
+    def boundary_offsets(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """By the former partition count: the offset at which the topic gained partitions. An offset that
+        is only in the object store is missing.
+        """
+
     def __init__(
         self,
         *,
@@ -74,10 +101,11 @@ class CutPartition(_message.Message):
         end_offset: _builtins.int = ...,
         removed_tombstones_end: _builtins.int = ...,
         removed_tombstones_ms: _builtins.int = ...,
+        boundary_offsets: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "leader_epoch", b"leader_epoch", "partition", b"partition", "removed_tombstones_end", b"removed_tombstones_end", "removed_tombstones_ms", b"removed_tombstones_ms", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["boundary_offsets", b"boundary_offsets", "end_offset", b"end_offset", "leader_epoch", b"leader_epoch", "partition", b"partition", "removed_tombstones_end", b"removed_tombstones_end", "removed_tombstones_ms", b"removed_tombstones_ms", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

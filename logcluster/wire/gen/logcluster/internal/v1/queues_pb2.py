@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as logcluster_dot_v1_dot_transactions__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#logcluster/internal/v1/queues.proto\x12\x16logcluster.internal.v1\x1a logcluster/v1/transactions.proto\"^\n\x14\x43heckBoundaryRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\texpansion\x18\x03 \x01(\x05\x12\x12\n\npartitions\x18\x04 \x03(\x05\"/\n\x15\x43heckBoundaryResponse\x12\x16\n\x0e\x66inished_count\x18\x01 \x01(\x05\"D\n\x0eQueuePartition\x12\r\n\x05group\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\"\x8a\x01\n\x15ReadQueueStateRequest\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.QueuePartition\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x0f\n\x07version\x18\x03 \x01(\x03\x12\x13\n\x0b\x66rom_offset\x18\x04 \x01(\x03\"\xb4\x01\n\x16ReadQueueStateResponse\x12\x0f\n\x07version\x18\x01 \x01(\x03\x12<\n\x08progress\x18\x02 \x01(\x0b\x32*.logcluster.internal.v1.QueueProgressValue\x12\x39\n\x07records\x18\x03 \x03(\x0b\x32(.logcluster.internal.v1.QueueRecordValue\x12\x10\n\x08has_more\x18\x04 \x01(\x08\"\x88\x02\n\x16WriteQueueStateRequest\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.QueuePartition\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x0f\n\x07version\x18\x03 \x01(\x03\x12<\n\x08progress\x18\x04 \x01(\x0b\x32*.logcluster.internal.v1.QueueProgressValue\x12\x39\n\x07records\x18\x05 \x03(\x0b\x32(.logcluster.internal.v1.QueueRecordValue\x12\x17\n\x0fremoved_offsets\x18\x06 \x03(\x03\"\x19\n\x17WriteQueueStateResponse\"A\n\x1aListPartitionQueuesRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\"-\n\x1bListPartitionQueuesResponse\x12\x0e\n\x06groups\x18\x01 \x03(\t\"Q\n\x18PeekQueueProgressRequest\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.QueuePartition\"Y\n\x19PeekQueueProgressResponse\x12<\n\x08progress\x18\x01 \x01(\x0b\x32*.logcluster.internal.v1.QueueProgressValue\"\x9e\x01\n\x0fQueueStateValue\x12\x0f\n\x07version\x18\x01 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x12\n\nis_written\x18\x03 \x01(\x08\x12\x12\n\nchanged_ms\x18\x04 \x01(\x03\x12<\n\x08progress\x18\x05 \x01(\x0b\x32*.logcluster.internal.v1.QueueProgressValue\"\xde\x03\n\x12QueueProgressValue\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12\x10\n\x08\x66inished\x18\x02 \x01(\x0c\x12\x18\n\x10rejected_offsets\x18\x03 \x03(\x03\x12\x15\n\rsession_count\x18\x04 \x01(\x05\x12=\n\x0c\x64\x65\x61\x64_letters\x18\x05 \x01(\x0b\x32\'.logcluster.internal.v1.DeadLetterBatch\x12\x1d\n\x15\x66irst_partition_count\x18\x06 \x01(\x05\x12\x12\n\nstarted_ms\x18\x14 \x01(\x03\x12\x15\n\ridle_since_ms\x18\x07 \x01(\x03\x12\x1a\n\x12idle_expired_count\x18\x08 \x01(\x03\x12\x37\n\x0btaken_ahead\x18\x0c \x01(\x0b\x32\".logcluster.internal.v1.TakenAhead\x12\x17\n\x0freserved_offset\x18\r \x01(\x03\x12\x14\n\x0chad_consumer\x18\x0e \x01(\x08\x12\x0e\n\x06leases\x18\x0f \x01(\x0c\x12\x11\n\tlease_key\x18\x10 \x01(\x0c\x12\x16\n\x0emessage_ttl_ms\x18\x11 \x01(\x03\x12\x12\n\nis_ordered\x18\x12 \x01(\x08\x12\x13\n\x0bis_restored\x18\x13 \x01(\x08\"x\n\nTakenAhead\x12\x13\n\x0b\x66rom_offset\x18\x01 \x01(\x03\x12\x12\n\npriorities\x18\x02 \x03(\x05\x12\x13\n\x0b\x65nd_offsets\x18\x03 \x03(\x03\x12\x16\n\x0eopen_distances\x18\x04 \x03(\x03\x12\x14\n\x0crecord_count\x18\x05 \x01(\x03\"\x9a\x01\n\x0f\x44\x65\x61\x64LetterBatch\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x15\n\rbase_sequence\x18\x03 \x01(\x05\x12\r\n\x05topic\x18\x04 \x01(\t\x12\x10\n\x08topic_id\x18\x05 \x01(\x0c\x12\x11\n\tpartition\x18\x06 \x01(\x05\x12\x0f\n\x07offsets\x18\x07 \x03(\x03\"\xa8\x04\n\x10QueueRecordValue\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x16\n\x0e\x64\x65livery_count\x18\x02 \x01(\x05\x12\x15\n\rfailure_count\x18\x03 \x01(\x05\x12\x16\n\x0ereturned_count\x18\x04 \x01(\x05\x12\x15\n\rnot_before_ms\x18\x05 \x01(\x03\x12\x10\n\x08key_hash\x18\x06 \x01(\x06\x12\x13\n\x0blast_reason\x18\x07 \x01(\t\x12\x1a\n\x12\x66irst_delivered_ms\x18\x08 \x01(\x03\x12\x12\n\nend_reason\x18\t \x01(\t\x12\x37\n\x0btransaction\x18\n \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x0f\n\x07has_key\x18\x0b \x01(\x08\x12\x12\n\nlost_count\x18\x0c \x01(\x05\x12\x15\n\rexpires_at_ms\x18\r \x01(\x03\x12\x10\n\x08\x64\x65lay_ms\x18\x0e \x01(\x03\x12\x18\n\x10refused_delivery\x18\x0f \x01(\x05\x12\x11\n\ttraceback\x18\x10 \x01(\t\x12\x10\n\x08priority\x18\x14 \x01(\x05\x12\x31\n\x05lease\x18\x15 \x01(\x0b\x32\".logcluster.internal.v1.LeaseValue\x12\x0f\n\x07owed_to\x18\x16 \x03(\t\x12\x18\n\x10is_partly_routed\x18\x18 \x01(\x08\x12\x0c\n\x04page\x18\x17 \x01(\x0c\x12\x1d\n\x15is_rejected_on_commit\x18\x19 \x01(\x08\"X\n\nLeaseValue\x12\x12\n\nstarted_ms\x18\x01 \x01(\x03\x12\x10\n\x08until_ms\x18\x02 \x01(\x03\x12\x13\n\x0b\x64uration_ms\x18\x03 \x01(\x05\x12\x0f\n\x07\x61ttempt\x18\x04 \x01(\x10\x32\xf2\x03\n\x11QueueStateService\x12o\n\x0eReadQueueState\x12-.logcluster.internal.v1.ReadQueueStateRequest\x1a..logcluster.internal.v1.ReadQueueStateResponse\x12r\n\x0fWriteQueueState\x12..logcluster.internal.v1.WriteQueueStateRequest\x1a/.logcluster.internal.v1.WriteQueueStateResponse\x12~\n\x13ListPartitionQueues\x12\x32.logcluster.internal.v1.ListPartitionQueuesRequest\x1a\x33.logcluster.internal.v1.ListPartitionQueuesResponse\x12x\n\x11PeekQueueProgress\x12\x30.logcluster.internal.v1.PeekQueueProgressRequest\x1a\x31.logcluster.internal.v1.PeekQueueProgressResponse2\x84\x01\n\x14QueueBoundaryService\x12l\n\rCheckBoundary\x12,.logcluster.internal.v1.CheckBoundaryRequest\x1a-.logcluster.internal.v1.CheckBoundaryResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#logcluster/internal/v1/queues.proto\x12\x16logcluster.internal.v1\x1a logcluster/v1/transactions.proto\"a\n\x14\x43heckBoundaryRequest\x12\r\n\x05group\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x14\n\x0c\x66ormer_count\x18\x03 \x01(\x05\x12\x12\n\npartitions\x18\x04 \x03(\x05\"/\n\x15\x43heckBoundaryResponse\x12\x16\n\x0e\x66inished_count\x18\x01 \x01(\x05\"D\n\x0eQueuePartition\x12\r\n\x05group\x18\x01 \x01(\t\x12\x10\n\x08topic_id\x18\x02 \x01(\x0c\x12\x11\n\tpartition\x18\x03 \x01(\x05\"\x8a\x01\n\x15ReadQueueStateRequest\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.QueuePartition\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x0f\n\x07version\x18\x03 \x01(\x03\x12\x13\n\x0b\x66rom_offset\x18\x04 \x01(\x03\"\xb4\x01\n\x16ReadQueueStateResponse\x12\x0f\n\x07version\x18\x01 \x01(\x03\x12<\n\x08progress\x18\x02 \x01(\x0b\x32*.logcluster.internal.v1.QueueProgressValue\x12\x39\n\x07records\x18\x03 \x03(\x0b\x32(.logcluster.internal.v1.QueueRecordValue\x12\x10\n\x08has_more\x18\x04 \x01(\x08\"\x88\x02\n\x16WriteQueueStateRequest\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.QueuePartition\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x0f\n\x07version\x18\x03 \x01(\x03\x12<\n\x08progress\x18\x04 \x01(\x0b\x32*.logcluster.internal.v1.QueueProgressValue\x12\x39\n\x07records\x18\x05 \x03(\x0b\x32(.logcluster.internal.v1.QueueRecordValue\x12\x17\n\x0fremoved_offsets\x18\x06 \x03(\x03\"\x19\n\x17WriteQueueStateResponse\"A\n\x1aListPartitionQueuesRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\"-\n\x1bListPartitionQueuesResponse\x12\x0e\n\x06groups\x18\x01 \x03(\t\"Q\n\x18PeekQueueProgressRequest\x12\x35\n\x05queue\x18\x01 \x01(\x0b\x32&.logcluster.internal.v1.QueuePartition\"Y\n\x19PeekQueueProgressResponse\x12<\n\x08progress\x18\x01 \x01(\x0b\x32*.logcluster.internal.v1.QueueProgressValue\"\x9e\x01\n\x0fQueueStateValue\x12\x0f\n\x07version\x18\x01 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x12\n\nis_written\x18\x03 \x01(\x08\x12\x12\n\nchanged_ms\x18\x04 \x01(\x03\x12<\n\x08progress\x18\x05 \x01(\x0b\x32*.logcluster.internal.v1.QueueProgressValue\"\xde\x03\n\x12QueueProgressValue\x12\x14\n\x0cstart_offset\x18\x01 \x01(\x03\x12\x10\n\x08\x66inished\x18\x02 \x01(\x0c\x12\x18\n\x10rejected_offsets\x18\x03 \x03(\x03\x12\x15\n\rsession_count\x18\x04 \x01(\x05\x12=\n\x0c\x64\x65\x61\x64_letters\x18\x05 \x01(\x0b\x32\'.logcluster.internal.v1.DeadLetterBatch\x12\x1d\n\x15\x66irst_partition_count\x18\x06 \x01(\x05\x12\x12\n\nstarted_ms\x18\x14 \x01(\x03\x12\x15\n\ridle_since_ms\x18\x07 \x01(\x03\x12\x1a\n\x12idle_expired_count\x18\x08 \x01(\x03\x12\x37\n\x0btaken_ahead\x18\x0c \x01(\x0b\x32\".logcluster.internal.v1.TakenAhead\x12\x17\n\x0freserved_offset\x18\r \x01(\x03\x12\x14\n\x0chad_consumer\x18\x0e \x01(\x08\x12\x0e\n\x06leases\x18\x0f \x01(\x0c\x12\x11\n\tlease_key\x18\x10 \x01(\x0c\x12\x16\n\x0emessage_ttl_ms\x18\x11 \x01(\x03\x12\x12\n\nis_ordered\x18\x12 \x01(\x08\x12\x13\n\x0bis_restored\x18\x13 \x01(\x08\"x\n\nTakenAhead\x12\x13\n\x0b\x66rom_offset\x18\x01 \x01(\x03\x12\x12\n\npriorities\x18\x02 \x03(\x05\x12\x13\n\x0b\x65nd_offsets\x18\x03 \x03(\x03\x12\x16\n\x0eopen_distances\x18\x04 \x03(\x03\x12\x14\n\x0crecord_count\x18\x05 \x01(\x03\"\x9a\x01\n\x0f\x44\x65\x61\x64LetterBatch\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x15\n\rbase_sequence\x18\x03 \x01(\x05\x12\r\n\x05topic\x18\x04 \x01(\t\x12\x10\n\x08topic_id\x18\x05 \x01(\x0c\x12\x11\n\tpartition\x18\x06 \x01(\x05\x12\x0f\n\x07offsets\x18\x07 \x03(\x03\"\xa8\x04\n\x10QueueRecordValue\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x16\n\x0e\x64\x65livery_count\x18\x02 \x01(\x05\x12\x15\n\rfailure_count\x18\x03 \x01(\x05\x12\x16\n\x0ereturned_count\x18\x04 \x01(\x05\x12\x15\n\rnot_before_ms\x18\x05 \x01(\x03\x12\x10\n\x08key_hash\x18\x06 \x01(\x06\x12\x13\n\x0blast_reason\x18\x07 \x01(\t\x12\x1a\n\x12\x66irst_delivered_ms\x18\x08 \x01(\x03\x12\x12\n\nend_reason\x18\t \x01(\t\x12\x37\n\x0btransaction\x18\n \x01(\x0b\x32\".logcluster.v1.TransactionIdentity\x12\x0f\n\x07has_key\x18\x0b \x01(\x08\x12\x12\n\nlost_count\x18\x0c \x01(\x05\x12\x15\n\rexpires_at_ms\x18\r \x01(\x03\x12\x10\n\x08\x64\x65lay_ms\x18\x0e \x01(\x03\x12\x18\n\x10refused_delivery\x18\x0f \x01(\x05\x12\x11\n\ttraceback\x18\x10 \x01(\t\x12\x10\n\x08priority\x18\x14 \x01(\x05\x12\x31\n\x05lease\x18\x15 \x01(\x0b\x32\".logcluster.internal.v1.LeaseValue\x12\x0f\n\x07owed_to\x18\x16 \x03(\t\x12\x18\n\x10is_partly_routed\x18\x18 \x01(\x08\x12\x0c\n\x04page\x18\x17 \x01(\x0c\x12\x1d\n\x15is_rejected_on_commit\x18\x19 \x01(\x08\"X\n\nLeaseValue\x12\x12\n\nstarted_ms\x18\x01 \x01(\x03\x12\x10\n\x08until_ms\x18\x02 \x01(\x03\x12\x13\n\x0b\x64uration_ms\x18\x03 \x01(\x05\x12\x0f\n\x07\x61ttempt\x18\x04 \x01(\x10\x32\xf2\x03\n\x11QueueStateService\x12o\n\x0eReadQueueState\x12-.logcluster.internal.v1.ReadQueueStateRequest\x1a..logcluster.internal.v1.ReadQueueStateResponse\x12r\n\x0fWriteQueueState\x12..logcluster.internal.v1.WriteQueueStateRequest\x1a/.logcluster.internal.v1.WriteQueueStateResponse\x12~\n\x13ListPartitionQueues\x12\x32.logcluster.internal.v1.ListPartitionQueuesRequest\x1a\x33.logcluster.internal.v1.ListPartitionQueuesResponse\x12x\n\x11PeekQueueProgress\x12\x30.logcluster.internal.v1.PeekQueueProgressRequest\x1a\x31.logcluster.internal.v1.PeekQueueProgressResponse2\x84\x01\n\x14QueueBoundaryService\x12l\n\rCheckBoundary\x12,.logcluster.internal.v1.CheckBoundaryRequest\x1a-.logcluster.internal.v1.CheckBoundaryResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -23,41 +23,41 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.queu
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_CHECKBOUNDARYREQUEST']._serialized_start=97
-  _globals['_CHECKBOUNDARYREQUEST']._serialized_end=191
-  _globals['_CHECKBOUNDARYRESPONSE']._serialized_start=193
-  _globals['_CHECKBOUNDARYRESPONSE']._serialized_end=240
-  _globals['_QUEUEPARTITION']._serialized_start=242
-  _globals['_QUEUEPARTITION']._serialized_end=310
-  _globals['_READQUEUESTATEREQUEST']._serialized_start=313
-  _globals['_READQUEUESTATEREQUEST']._serialized_end=451
-  _globals['_READQUEUESTATERESPONSE']._serialized_start=454
-  _globals['_READQUEUESTATERESPONSE']._serialized_end=634
-  _globals['_WRITEQUEUESTATEREQUEST']._serialized_start=637
-  _globals['_WRITEQUEUESTATEREQUEST']._serialized_end=901
-  _globals['_WRITEQUEUESTATERESPONSE']._serialized_start=903
-  _globals['_WRITEQUEUESTATERESPONSE']._serialized_end=928
-  _globals['_LISTPARTITIONQUEUESREQUEST']._serialized_start=930
-  _globals['_LISTPARTITIONQUEUESREQUEST']._serialized_end=995
-  _globals['_LISTPARTITIONQUEUESRESPONSE']._serialized_start=997
-  _globals['_LISTPARTITIONQUEUESRESPONSE']._serialized_end=1042
-  _globals['_PEEKQUEUEPROGRESSREQUEST']._serialized_start=1044
-  _globals['_PEEKQUEUEPROGRESSREQUEST']._serialized_end=1125
-  _globals['_PEEKQUEUEPROGRESSRESPONSE']._serialized_start=1127
-  _globals['_PEEKQUEUEPROGRESSRESPONSE']._serialized_end=1216
-  _globals['_QUEUESTATEVALUE']._serialized_start=1219
-  _globals['_QUEUESTATEVALUE']._serialized_end=1377
-  _globals['_QUEUEPROGRESSVALUE']._serialized_start=1380
-  _globals['_QUEUEPROGRESSVALUE']._serialized_end=1858
-  _globals['_TAKENAHEAD']._serialized_start=1860
-  _globals['_TAKENAHEAD']._serialized_end=1980
-  _globals['_DEADLETTERBATCH']._serialized_start=1983
-  _globals['_DEADLETTERBATCH']._serialized_end=2137
-  _globals['_QUEUERECORDVALUE']._serialized_start=2140
-  _globals['_QUEUERECORDVALUE']._serialized_end=2692
-  _globals['_LEASEVALUE']._serialized_start=2694
-  _globals['_LEASEVALUE']._serialized_end=2782
-  _globals['_QUEUESTATESERVICE']._serialized_start=2785
-  _globals['_QUEUESTATESERVICE']._serialized_end=3283
-  _globals['_QUEUEBOUNDARYSERVICE']._serialized_start=3286
-  _globals['_QUEUEBOUNDARYSERVICE']._serialized_end=3418
+  _globals['_CHECKBOUNDARYREQUEST']._serialized_end=194
+  _globals['_CHECKBOUNDARYRESPONSE']._serialized_start=196
+  _globals['_CHECKBOUNDARYRESPONSE']._serialized_end=243
+  _globals['_QUEUEPARTITION']._serialized_start=245
+  _globals['_QUEUEPARTITION']._serialized_end=313
+  _globals['_READQUEUESTATEREQUEST']._serialized_start=316
+  _globals['_READQUEUESTATEREQUEST']._serialized_end=454
+  _globals['_READQUEUESTATERESPONSE']._serialized_start=457
+  _globals['_READQUEUESTATERESPONSE']._serialized_end=637
+  _globals['_WRITEQUEUESTATEREQUEST']._serialized_start=640
+  _globals['_WRITEQUEUESTATEREQUEST']._serialized_end=904
+  _globals['_WRITEQUEUESTATERESPONSE']._serialized_start=906
+  _globals['_WRITEQUEUESTATERESPONSE']._serialized_end=931
+  _globals['_LISTPARTITIONQUEUESREQUEST']._serialized_start=933
+  _globals['_LISTPARTITIONQUEUESREQUEST']._serialized_end=998
+  _globals['_LISTPARTITIONQUEUESRESPONSE']._serialized_start=1000
+  _globals['_LISTPARTITIONQUEUESRESPONSE']._serialized_end=1045
+  _globals['_PEEKQUEUEPROGRESSREQUEST']._serialized_start=1047
+  _globals['_PEEKQUEUEPROGRESSREQUEST']._serialized_end=1128
+  _globals['_PEEKQUEUEPROGRESSRESPONSE']._serialized_start=1130
+  _globals['_PEEKQUEUEPROGRESSRESPONSE']._serialized_end=1219
+  _globals['_QUEUESTATEVALUE']._serialized_start=1222
+  _globals['_QUEUESTATEVALUE']._serialized_end=1380
+  _globals['_QUEUEPROGRESSVALUE']._serialized_start=1383
+  _globals['_QUEUEPROGRESSVALUE']._serialized_end=1861
+  _globals['_TAKENAHEAD']._serialized_start=1863
+  _globals['_TAKENAHEAD']._serialized_end=1983
+  _globals['_DEADLETTERBATCH']._serialized_start=1986
+  _globals['_DEADLETTERBATCH']._serialized_end=2140
+  _globals['_QUEUERECORDVALUE']._serialized_start=2143
+  _globals['_QUEUERECORDVALUE']._serialized_end=2695
+  _globals['_LEASEVALUE']._serialized_start=2697
+  _globals['_LEASEVALUE']._serialized_end=2785
+  _globals['_QUEUESTATESERVICE']._serialized_start=2788
+  _globals['_QUEUESTATESERVICE']._serialized_end=3286
+  _globals['_QUEUEBOUNDARYSERVICE']._serialized_start=3289
+  _globals['_QUEUEBOUNDARYSERVICE']._serialized_end=3421
 # @@protoc_insertion_point(module_scope)

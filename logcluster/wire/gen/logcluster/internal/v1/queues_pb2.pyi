@@ -25,12 +25,12 @@ class CheckBoundaryRequest(_message.Message):
 
     GROUP_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
-    EXPANSION_FIELD_NUMBER: _builtins.int
+    FORMER_COUNT_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     topic_id: _builtins.bytes
-    expansion: _builtins.int
-    """The index of the change among those of the topic."""
+    former_count: _builtins.int
+    """The number of partitions before the change."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Partitions that the broker leads."""
@@ -40,12 +40,12 @@ class CheckBoundaryRequest(_message.Message):
         *,
         group: _builtins.str = ...,
         topic_id: _builtins.bytes = ...,
-        expansion: _builtins.int = ...,
+        former_count: _builtins.int = ...,
         partitions: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["expansion", b"expansion", "group", b"group", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["former_count", b"former_count", "group", b"group", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
