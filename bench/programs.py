@@ -86,10 +86,14 @@ class CheckedLog:
 
 @contextmanager
 def running_load(
-    program: str, flags: Mapping[str, object], arguments: Sequence[str], environment: Mapping[str, str] | None = None
+    program: str | Sequence[str],
+    flags: Mapping[str, object],
+    arguments: Sequence[str],
+    environment: Mapping[str, str] | None = None,
 ) -> Iterator[Load]:
     """Yield a generator that has reported that it is ready."""
-    command = [program, *(f"-{name.replace('_', '-')}={value}" for name, value in flags.items()), *arguments]
+    words = [program] if isinstance(program, str) else program
+    command = [*words, *(f"-{name.replace('_', '-')}={value}" for name, value in flags.items()), *arguments]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment
     ) as process:

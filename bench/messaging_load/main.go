@@ -1,5 +1,6 @@
-// The load generator of bench/messaging.py. After warming up, it prints a JSON object. The lines "send" and
-// "subscribe" on standard input then run that step and print its figures. Any error ends the program.
+// The load generator of bench/messaging.py. After warming up, it prints a JSON object. The lines "send",
+// "subscribe" and "work-CONCURRENCY" on standard input then run that step and print its figures. Any error ends the
+// program. The generators in the other languages behave in the same way.
 package main
 
 import (
@@ -11,7 +12,12 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strconv"
+	"strings"
+	"sync/atomic"
 	"time"
+
+	"logcluster.example/clients/go/logcluster"
 )
 
 var (
@@ -68,6 +74,25 @@ func subscribe(c client, count int) figures {
 	panic("the subscription has ended")
 }
 
+// work finishes jobs with an empty handler. The time runs from the first job until all outcomes are stored.
+func work(l library, concurrency, count int) figures {
+	var start time.Time
+	var handled atomic.Int64
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	config := logcluster.WorkConfig{Topic: *topic, Group: fmt.Sprint(*topic, "-work-", concurrency), Concurrency: concurrency}
+	check(logcluster.Work(running, l.client, logcluster.Bytes(), config, func(context.Context, *logcluster.Job[[]byte]) error {
+		switch handled.Add(1) {
+		case 1:
+			start = time.Now()
+		case int64(count):
+			stop()
+		}
+		return nil
+	}))
+	return figures{count, time.Since(start).Seconds()}
+}
+
 func check(err error) {
 	if err != nil {
 		log.Fatal(err)
@@ -81,9 +106,9 @@ func must[T any](value T, err error) T {
 
 func main() {
 	flag.Parse()
-	open := map[string]func(string) client{"library": openLibrary, "franz-go": openFranz}[flag.Arg(0)]
+	open := map[string]func(string) client{"go": openLibrary, "franz-go": openFranz}[flag.Arg(0)]
 	if open == nil || flag.NArg() != 2 || *records < 1 || min(*keys, *size, *warmUp) < 0 {
-		log.Fatal("usage: messaging_load [OPTIONS] library|franz-go ADDRESS[,...]")
+		log.Fatal("usage: messaging_load [OPTIONS] go|franz-go ADDRESS[,...]")
 	}
 	time.AfterFunc(10*time.Minute, func() { log.Fatal("the run has not finished in ten minutes") })
 	c, output := open(flag.Arg(1)), json.NewEncoder(os.Stdout)
@@ -91,6 +116,8 @@ func main() {
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 		if input.Text() == "send" {
 			check(output.Encode(send(c, *records)))
+		} else if concurrency, ok := strings.CutPrefix(input.Text(), "work-"); ok {
+			check(output.Encode(work(c.(library), must(strconv.Atoi(concurrency)), *warmUp+*records)))
 		} else {
 			check(output.Encode(subscribe(c, *warmUp+*records)))
 		}
