@@ -8,6 +8,7 @@ from logcluster.api.deadlines import remaining_ms
 from logcluster.api.leases.service import RECEIPT_OUTCOMES, add_leases
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.sending import Sending
+from logcluster.messaging.sending_batches import BatchSending
 from logcluster.messaging.transacting import Transacting
 from logcluster.messaging.working import Working
 from logcluster.rpc.callers import caller_of
@@ -17,9 +18,18 @@ from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, messaging_pb2
 class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
     """Passes each call, with its caller and its deadline, to `logcluster.messaging`."""
 
-    def __init__(self, backend: Backend, *, sending: Sending, working: Working, transacting: Transacting) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        *,
+        sending: Sending,
+        batch_sending: BatchSending,
+        working: Working,
+        transacting: Transacting,
+    ) -> None:
         self._backend = backend
         self._sending = sending
+        self._batch_sending = batch_sending
         self._working = working
         self._transacting = transacting
 
@@ -28,6 +38,9 @@ class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
 
     async def Send(self, request: pb.SendRequest, context: Any) -> pb.SendResponse:  # noqa: N802
         return await self._sending.send(caller_of(context), request, timeout_ms=remaining_ms(context))
+
+    async def SendBatches(self, request: pb.SendBatchesRequest, context: Any) -> pb.SendBatchesResponse:  # noqa: N802
+        return await self._batch_sending.send(caller_of(context), request, timeout_ms=remaining_ms(context))
 
     async def Receive(self, request: pb.ReceiveRequest, context: Any) -> pb.ReceiveResponse:  # noqa: N802
         work = await self._working.receive(caller_of(context), request, context.time_remaining)

@@ -79,6 +79,7 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         # These check their topics, groups and transactional IDs after the caller is admitted.
         "OpenProducer": Operation.CONNECT,
         "Send": Operation.CONNECT,
+        "SendBatches": Operation.CONNECT,
         "Subscribe": Operation.CONNECT,
         "Receive": Operation.CONNECT,
         "Settle": Operation.CONNECT,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from logcluster.broker.requests.typed_records import HEADER_COST, RECORD_COST
 from logcluster.client.sending.partitioner import key_hash_of
@@ -44,16 +44,27 @@ _RECORD_OVERHEAD_BYTES: Final = 48
 _HEADER_OVERHEAD_BYTES: Final = 12
 
 
+class Encoded(NamedTuple):
+    """Records that a client has encoded."""
+
+    data: bytes
+    record_count: int
+    base_timestamp_ms: int
+    max_timestamp_ms: int
+
+
 @dataclass(slots=True, eq=False)
 class Batch:
     """Records that are stored together, and their outcome."""
 
     partition: int
-    room_bytes: int
+    room_bytes: int = 0
     indexes: list[int] = field(default_factory=list)
     """The positions of the records in the call."""
     records: list[Record] = field(default_factory=list)
     """Empty once they are `encoded`, and for delayed records."""
+    given: Encoded | None = None
+    """Replaces `indexes` and `records`."""
     encoded: Sequence[Buffer] = ()
     base_offset: int = -1
     is_stored: bool = False
@@ -61,6 +72,15 @@ class Batch:
     """Of the latest attempt."""
     is_in_doubt: bool = False
     """Whether an attempt had an unknown outcome."""
+
+    @property
+    def record_count(self) -> int:
+        return len(self.indexes) if self.given is None else self.given.record_count
+
+    @property
+    def is_unstored(self) -> bool:
+        """Whether it is certain that this call has not stored the records."""
+        return self.error is not None and self.error.definite and not self.is_in_doubt
 
 
 @dataclass(slots=True)
@@ -117,7 +137,7 @@ class _Packer:
                     size_bytes += header_bytes
                     cost += HEADER_COST * len(headers)
                 if size_bytes > record_bytes_max:
-                    raise _too_large(size_bytes + HEADER_SIZE_BYTES, layout.batch_bytes_max, "`max.message.bytes`")
+                    raise too_large(size_bytes + HEADER_SIZE_BYTES, layout.batch_bytes_max, "`max.message.bytes`")
                 has_key = key_bytes > 0 or has(record, "key")
                 if has_key and key_bytes <= HASHED_KEY_SIZE_BYTES_MAX and not has(record, "partition"):
                     partition = key_hash(key) % partition_count
@@ -177,7 +197,7 @@ class _Packer:
         if not 0 < record.deliver_at_ms <= self._now_ms + SCHEDULE_AHEAD_MS_MAX:
             raise InvalidRequest("the delivery time must be after 1970, and at most one year ahead")
         if size_bytes > SCHEDULED_SIZE_BYTES_MAX:
-            raise _too_large(size_bytes, SCHEDULED_SIZE_BYTES_MAX, "the limit for delayed records")
+            raise too_large(size_bytes, SCHEDULED_SIZE_BYTES_MAX, "the limit for delayed records")
         batches = self.packing.delayed.setdefault(partition, [])
         if not batches or batches[-1].room_bytes < size_bytes or len(batches[-1].indexes) == SCHEDULES_PER_REQUEST_MAX:
             batches.append(Batch(partition, SCHEDULED_SIZE_BYTES_MAX))
@@ -197,7 +217,7 @@ def _headers_of(record: OutgoingRecord) -> tuple[Headers, int]:
     return headers, sum(_HEADER_OVERHEAD_BYTES + len(name.encode()) + len(data or b"") for name, data in headers)
 
 
-def _too_large(size_bytes: int, size_bytes_max: int, limit: str) -> MessageTooLarge:
+def too_large(size_bytes: int, size_bytes_max: int, limit: str) -> MessageTooLarge:
     return MessageTooLarge(
         f"the record needs {size_bytes:,} bytes, but {limit} is {size_bytes_max:,}",
         size_bytes=size_bytes,

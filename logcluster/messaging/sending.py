@@ -2,22 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
 from typing import Any, Final
 
 from logcluster.broker.cluster_clock import stamp_ms
-from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
-from logcluster.broker.coordinators.schedules.host import NamedPartition
 from logcluster.broker.metadata.producer_ids import ProducerIds
-from logcluster.broker.peers import RetryPolicy
 from logcluster.broker.requests.access import Operation
 from logcluster.broker.requests.quotas import Quotas
-from logcluster.broker.requests.schedules import ScheduleHost
-from logcluster.broker.requests.typed_records import RECORD_COST
 from logcluster.client.sending.accumulator import is_misrouted
 from logcluster.core.messaging.producer_tokens import (
-    CALL_SIZE_BYTES_MAX,
     EPOCH_MAX,
     SEQUENCES_MAX,
     Layout,
@@ -31,30 +24,33 @@ from logcluster.core.metadata.image import TopicImage
 from logcluster.messaging.appending import Appender, Writer
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.batches import BATCH_SIZE_BYTES, Batch, Packing, check_count, pack
+from logcluster.messaging.scheduling import Scheduling
+from logcluster.messaging.send_responses import (
+    RESPONSE_MS,
+    Failure,
+    call_bytes_max,
+    send_failures,
+    topic_layout,
+    unfinished,
+    working_ms,
+)
 from logcluster.model.caller import Caller
-from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, RequestTimedOut, UnknownTopicId
+from logcluster.model.errors import BrokerNotAvailable, LogClusterError, UnknownTopicId
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import PRODUCER_BATCHES_REMEMBERED
 from logcluster.runtime.fan_out import fan_out, together
 from logcluster.runtime.step_runner import run_in_turns
-from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, schedules_pb2
-from logcluster.wire.gen.logcluster.v1.schedules_pb2_grpc import ScheduleServiceStub
-from logcluster.wire.status import error_detail
+from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 
-QUOTA_SECONDS_PER_CALL: Final = 2
-"""A call far above the client's quota would be refused in the middle, and charged again for every retry."""
 BATCHES_PER_CALL: Final = 3
-_RESPONSE_MS: Final = 500
-"""The work ends this long before the client's deadline, so that the client learns why it has failed."""
-_SCHEDULE_POLICY: Final = RetryPolicy(backoff_ms=20, attempt_timeout_ms=1_000)
 _SCHEDULE_CALLS_MAX: Final = 16
 
 
 class Sending:
     """Serves the producers of all clients."""
 
-    def __init__(self, backend: Backend, *, ids: ProducerIds, quotas: Quotas, schedules: ScheduleHost) -> None:
-        self._backend, self._ids, self._quotas, self._schedules = backend, ids, quotas, schedules
+    def __init__(self, backend: Backend, *, ids: ProducerIds, quotas: Quotas, scheduling: Scheduling) -> None:
+        self._backend, self._ids, self._quotas, self._scheduling = backend, ids, quotas, scheduling
 
     async def open(self, caller: Caller, request: pb.OpenProducerRequest) -> pb.OpenProducerResponse:
         """Issue a token. Cancellation: a producer ID may be used up."""
@@ -67,14 +63,15 @@ class Sending:
         else:
             nonce = backend.entropy.random_id()[:8]
             token = await self._with_new_ids(ProducerToken(nonce, 0, 0, 0, 0, layout_of(topic, rotation=0), {}))
-        return pb.OpenProducerResponse(token=(await self._for_next_call(caller, topic, token)).encode())
+        token = await self._for_next_call(caller, topic, token)
+        return pb.OpenProducerResponse(token=token.encode(), layout=topic_layout(topic, self._quotas, caller))
 
     async def send(self, caller: Caller, request: pb.SendRequest, *, timeout_ms: int) -> pb.SendResponse:
         """Store the first records of a request. Cancellation: any of them may be stored."""
         backend = self._backend
         backend.admit(caller)
-        is_last_attempt = 0 < request.timeout_ms <= timeout_ms + _RESPONSE_MS
-        timeout_ms -= min(_RESPONSE_MS, timeout_ms // 4)
+        is_last_attempt = 0 < request.timeout_ms <= timeout_ms + RESPONSE_MS
+        timeout_ms = working_ms(timeout_ms)
         deadline_ms = backend.clock.monotonic_ms() + min(timeout_ms, max(0, request.timeout_ms) or timeout_ms)
         backend.access.check(caller, Operation.WRITE_TOPIC, request.topic)
         check_count(len(request.records))
@@ -96,9 +93,16 @@ class Sending:
         writer = Writer(caller, token.producer_id, token.producer_epoch)
         if token.spare_id >= 0:
             writer = writer._replace(partition_count=token.layout.partition_count)
-        appender = Appender(backend, topic, writer, token.sequences, deadline_ms=deadline_ms)
+        appender = Appender(backend, topic, lambda _: writer, token.sequences, deadline_ms=deadline_ms)
         if packing.delayed:
-            schedule = partial(self._schedule, caller, request, token, deadline_ms)
+            schedule = partial(
+                self._scheduling.schedule,
+                caller,
+                topic,
+                records=request.records,
+                id_of=token.schedule_id,
+                deadline_ms=deadline_ms,
+            )
             schedule_all: Any = partial(fan_out, schedule, list(packing.delayed.values()), limit=_SCHEDULE_CALLS_MAX)
             await together(partial(appender.append, packing.batches), schedule_all)
         else:
@@ -108,7 +112,7 @@ class Sending:
         errors = [batch.error for batch in _batches_of(packing) if batch.error is not None]
         cause = next((error for error in errors if error.retriable and not is_misrouted(error)), None)
         if cause is not None and not is_last_attempt and topic.topic_id in backend.image().topics:
-            raise self._unfinished(cause)
+            raise unfinished(self._backend, cause)
         token = token._replace(sequences=appender.sequences)
         # ablation epoch-after-failure: len(token.sequences) > SEQUENCES_MAX
         if errors or has_moved or len(token.sequences) > SEQUENCES_MAX:
@@ -142,7 +146,7 @@ class Sending:
         )
         topic = backend.image().topics.get(topic_id)
         if topic is not None and len(topic.partitions) <= former_count:
-            raise self._unfinished(BrokerNotAvailable("the broker has not learned of the added partitions"))
+            raise unfinished(self._backend, BrokerNotAvailable("the broker has not learned of the added partitions"))
         if topic is None or (count := count_after(topic.expansions, former_count, len(topic.partitions))) is None:
             return False
         indexes = sorted(index for batch in refused for index in batch.indexes)
@@ -153,7 +157,7 @@ class Sending:
         if moved.count < len(indexes) or moved.invalid:
             return False
         writer = Writer(caller, token.spare_id, token.producer_epoch, partition_count=count)
-        await Appender(backend, topic, writer, {}, deadline_ms=deadline_ms).append(moved.batches)
+        await Appender(backend, topic, lambda _: writer, {}, deadline_ms=deadline_ms).append(moved.batches)
         for batches in packing.batches.values():
             batches[:] = [batch for batch in batches if batch.is_stored]
         for batch in _batches_of(moved):
@@ -167,8 +171,8 @@ class Sending:
         return token._replace(producer_id=producer_id, spare_id=spare_id, producer_epoch=0, sequences={})
 
     def _layout(self, caller: Caller, topic: TopicImage, token: ProducerToken) -> Layout:
-        call_bytes_max = int(min(CALL_SIZE_BYTES_MAX, QUOTA_SECONDS_PER_CALL * self._quotas.producer_rate(caller)))
-        return layout_of(topic, rotation=int.from_bytes(token.nonce) + token.call_number, call_bytes_max=call_bytes_max)
+        rotation = int.from_bytes(token.nonce) + token.call_number
+        return layout_of(topic, rotation=rotation, call_bytes_max=call_bytes_max(self._quotas, caller))
 
     async def _for_next_call(self, caller: Caller, topic: TopicImage, token: ProducerToken) -> ProducerToken:
         if token.layout.topic_id != topic.topic_id:
@@ -184,65 +188,7 @@ class Sending:
         try:
             return await self._with_new_ids(token)
         except LogClusterError as error:
-            raise self._unfinished(error) from error
-
-    def _unfinished(self, cause: LogClusterError) -> LogClusterError:
-        """Return an error that is not definite. `Disconnected` sends the client to another broker."""
-        is_unreachable = isinstance(cause, BrokerNotAvailable | Disconnected) or "status" in cause.facts
-        error_type = Disconnected if is_unreachable or self._backend.may_be_fenced() else RequestTimedOut
-        name = type(cause).__name__
-        return error_type(f"the records are not confirmed yet: {name}: {cause.message}", hint=cause.hint, cause=name)
-
-    async def _schedule(
-        self, caller: Caller, sent: pb.SendRequest, token: ProducerToken, deadline_ms: int, batches: Sequence[Batch]
-    ) -> None:
-        """Pass the delayed records of one partition to their coordinator, which recognizes a retry by their IDs."""
-        backend = self._backend
-        partition = schedules_pb2.SchedulePartition(
-            topic=sent.topic, topic_id=token.layout.topic_id, partition=batches[0].partition
-        )
-
-        async def locate() -> CoordinatorAddress:
-            (found,) = await self._schedules.locate(
-                [NamedPartition(sent.topic, partition.partition, partition.topic_id)]
-            )
-            if isinstance(found, LogClusterError):
-                raise found
-            return found
-
-        for position, batch in enumerate(batches):
-            await backend.turns.begin(RECORD_COST * len(batch.indexes))
-            request = schedules_pb2.ScheduleRecordsRequest(partition=partition)
-            for index in batch.indexes:
-                request.records.append(_scheduled(sent.records[index], token.schedule_id(index)))
-            try:
-                await backend.peers(caller).call(
-                    locate,
-                    local=None,
-                    remote=partial(_schedule_remotely, request),
-                    policy=_SCHEDULE_POLICY,
-                    timeout_ms=deadline_ms - backend.clock.monotonic_ms(),
-                )
-            except LogClusterError as error:
-                for failed in batches[position:]:
-                    failed.error = backend.relayed(error.with_traceback(None), TopicId(partition.topic_id))
-                return
-            batch.is_stored = True
-
-
-def _scheduled(record: pb.OutgoingRecord, schedule_id: bytes) -> schedules_pb2.ScheduledRecord:
-    scheduled = schedules_pb2.ScheduledRecord(id=schedule_id, deliver_at_ms=record.deliver_at_ms)
-    if record.HasField("key"):
-        scheduled.record.key = record.key
-    if record.HasField("value"):
-        scheduled.record.value = record.value
-    scheduled.record.headers.extend(record.headers)
-    return scheduled
-
-
-async def _schedule_remotely(request: schedules_pb2.ScheduleRecordsRequest, channel: Any, timeout_ms: int) -> None:
-    stub: Any = ScheduleServiceStub(channel)
-    await stub.ScheduleRecords(request, timeout=timeout_ms / 1000)
+            raise unfinished(self._backend, error) from error
 
 
 def _batches_of(packing: Packing) -> list[Batch]:
@@ -257,22 +203,13 @@ def _response(token: ProducerToken, throttle_ms: int = 0) -> pb.SendResponse:
 
 def _add_results(response: pb.SendResponse, packing: Packing, *, is_retry: bool) -> None:
     partitions, offsets = [-1] * packing.count, [-1] * packing.count
-    failures: dict[tuple[str, bool], pb.SendFailure] = {}
-
-    def fail(indexes: Sequence[int], error: LogClusterError, *, is_definite: bool) -> None:
-        failure = failures.get((error.message, is_definite))
-        if failure is None:
-            failure = failures[error.message, is_definite] = response.failures.add(error=error_detail(error))
-            failure.error.definite = is_definite
-        failure.indexes.extend(indexes)
-
-    for index, error in packing.invalid.items():
-        fail([index], error, is_definite=True)
+    failures: list[Failure] = [([index], error, True) for index, error in packing.invalid.items()]
     for batch in _batches_of(packing):
         partition, step = batch.partition, int(batch.base_offset >= 0)
         for position, index in enumerate(batch.indexes):
             partitions[index], offsets[index] = partition, batch.base_offset + step * position
         if batch.error is not None:
-            fail(batch.indexes, batch.error, is_definite=batch.error.definite and not (batch.is_in_doubt or is_retry))
+            failures.append((batch.indexes, batch.error, batch.is_unstored and not is_retry))
     response.partitions.extend(partitions)
     response.offsets.extend(offsets)
+    response.failures.extend(send_failures(failures))

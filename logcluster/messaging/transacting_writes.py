@@ -164,7 +164,7 @@ class Writes:
         writer = Writer(
             self._caller, token.producer_id, token.producer_epoch, token.transactional_id, len(topic.partitions)
         )
-        appender = Appender(self._backend, topic, writer, {}, deadline_ms=deadline_ms)
+        appender = Appender(self._backend, topic, lambda _: writer, {}, deadline_ms=deadline_ms)
         self._appenders.append(appender)
         await appender.append(batches)
         if not all(batch.is_stored for queue in batches.values() for batch in queue):

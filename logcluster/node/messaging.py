@@ -5,8 +5,11 @@ from __future__ import annotations
 from logcluster.api.messaging_service import MessagingServicer
 from logcluster.api.subscribe_stream import SERVICE, subscribe_handler
 from logcluster.messaging.backend import Backend
+from logcluster.messaging.scheduling import Scheduling
 from logcluster.messaging.sending import Sending
+from logcluster.messaging.sending_batches import BatchSending
 from logcluster.messaging.transacting import Transacting
+from logcluster.messaging.unpacking import Unpacking
 from logcluster.messaging.working import Working
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
@@ -44,9 +47,15 @@ class Messaging(Component):
             disk=context.disk,
             turns=context.turns,
         )
-        schedules = context.components.require(Schedules).host
-        self._sending = Sending(self.backend, ids=context.producer_ids, quotas=context.quotas, schedules=schedules)
+        scheduling = Scheduling(self.backend, context.components.require(Schedules).host)
+        self._sending = Sending(self.backend, ids=context.producer_ids, quotas=context.quotas, scheduling=scheduling)
         leases = context.components.require(LeasesComponent).requests
+        self._batch_sending = BatchSending(
+            self.backend,
+            ids=context.producer_ids,
+            quotas=context.quotas,
+            unpacking=Unpacking(self.backend, scheduling=scheduling, leases=leases),
+        )
         self._working = Working(self.backend, leases)
         self._transacting = Transacting(
             self.backend,
@@ -57,7 +66,11 @@ class Messaging(Component):
 
     def add_services(self, server: RpcServer) -> None:
         servicer = MessagingServicer(  # type: ignore[abstract]
-            self.backend, sending=self._sending, working=self._working, transacting=self._transacting
+            self.backend,
+            sending=self._sending,
+            batch_sending=self._batch_sending,
+            working=self._working,
+            transacting=self._transacting,
         )
         subscribe = subscribe_handler(self.backend, None if server.grpc is None else server.grpc.streams)
         with replacing_handlers(server.transport, SERVICE, {"Subscribe": subscribe}):

@@ -24,7 +24,11 @@ from logcluster.rpc.request_budget import STALLED, Lease, RequestBudget
 from logcluster.wire.status import status_from_error
 
 COUNTED_SIZE_BYTES_MIN: Final = 128 * KIB
-BULK_METHODS: Final = ("/logcluster.v1.DataService/Produce", "/logcluster.v1.MessagingService/Send")
+BULK_METHODS: Final = (
+    "/logcluster.v1.DataService/Produce",
+    "/logcluster.v1.MessagingService/Send",
+    "/logcluster.v1.MessagingService/SendBatches",
+)
 """Their first request on a connection is assumed to have the largest possible size."""
 SIZES_REMEMBERED_MAX: Final = 20_000
 

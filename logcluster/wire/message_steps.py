@@ -29,7 +29,14 @@ _BYTES_PER_LOOK: Final = 6
 """Of messages as small as they can be."""
 _SHORT_MESSAGES: Final = frozenset(
     f"logcluster.v1.{name}"
-    for name in ("SendRequest", "SettleRequest", "SubscribeRequest", "TransactRequest", "TopicRecords")
+    for name in (
+        "SendRequest",
+        "SendBatchesRequest",
+        "SettleRequest",
+        "SubscribeRequest",
+        "TransactRequest",
+        "TopicRecords",
+    )
 )
 _SHORT_FIELDS_MAX: Final = 150_000
 """For the direct fields of all `_SHORT_MESSAGES` in a request. Their handlers have lower limits."""

@@ -100,7 +100,7 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "ResetQueue": {**IN_GROUP, **IN_ORDERS},
     **{name: {**IN_GROUP, "topic": TOPIC} for name in ("ReceiveLeases", "DeleteLeases", "ChangeLeases")},
     "AppendOnce": IN_ORDERS,
-    **{name: {"topic": TOPIC} for name in ("OpenProducer", "Send")},
+    **{name: {"topic": TOPIC} for name in ("OpenProducer", "Send", "SendBatches")},
     **{name: {**IN_GROUP, "topic": TOPIC} for name in ("Receive", "Settle")},
     # The record is refused after all permissions are checked. This node has no credentials for calls to itself.
     "Transact": {"transactional_id_prefix": ID, "outputs": [{"topic": TOPIC, "records": [{"deliver_at_ms": 1}]}]},
@@ -141,7 +141,7 @@ MORE: dict[str, list[tuple[AclOperation, ResourceType]]] = {
     "ReceiveLeases": [READ_TOPIC],
     "DeleteLeases": [READ_TOPIC],
     "ChangeLeases": [READ_TOPIC],
-    **{name: [(AclOperation.WRITE, ResourceType.TOPIC)] for name in ("OpenProducer", "Send")},
+    **{name: [(AclOperation.WRITE, ResourceType.TOPIC)] for name in ("OpenProducer", "Send", "SendBatches")},
     **{name: [READ_TOPIC, (AclOperation.READ, ResourceType.GROUP)] for name in ("Receive", "Settle")},
     "Transact": [(AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID), (AclOperation.WRITE, ResourceType.TOPIC)],
     "CountQueues": [(AclOperation.DESCRIBE, ResourceType.TOPIC)],

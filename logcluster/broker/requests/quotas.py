@@ -99,6 +99,12 @@ class Quotas:
         meter = self._meters.of(caller, self._clock.monotonic_ms()).produced if self.is_on else None
         return math.inf if meter is None else meter.rate
 
+    def producer_wait_ms(self, caller: Caller) -> int:
+        """Return for how long the caller should send no records."""
+        now_ms = self._clock.monotonic_ms()
+        meter = self._meters.of(caller, now_ms).produced if self.is_on else None
+        return 0 if meter is None else meter.wait_ms(now_ms)
+
     def produced(self, caller: Caller, size_bytes: int) -> int:
         """The caller has brought so many bytes of records, for topics that are not the cluster's own.
 

@@ -46,6 +46,10 @@ class Layout(NamedTuple):
     """Records without a key fill one batch of each, in turn."""
 
 
+def batch_bytes_max_of(topic: TopicImage) -> int:
+    return min(topic.settings.max_message_bytes, BATCH_SIZE_BYTES_MAX)
+
+
 def layout_of(topic: TopicImage, *, rotation: int, call_bytes_max: int = CALL_SIZE_BYTES_MAX) -> Layout:
     """Return the current layout. `rotation` selects the partitions for keyless records, among those with a leader."""
     count, settings = len(topic.partitions), topic.settings
@@ -56,7 +60,7 @@ def layout_of(topic: TopicImage, *, rotation: int, call_bytes_max: int = CALL_SI
         topic.topic_id,
         count,
         settings.partitioner,
-        min(settings.max_message_bytes, BATCH_SIZE_BYTES_MAX),
+        batch_bytes_max_of(topic),
         call_bytes_max,
         settings.is_compacted,
         (keyless * KEYLESS_PARTITIONS)[:KEYLESS_PARTITIONS],

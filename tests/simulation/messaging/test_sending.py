@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from contextlib import AsyncExitStack
-
 import grpc
 import pytest
-from support.sim.teams import ANN, PASSWORD, ROOT, with_teams
+from support.sim.producers import leader_of, numbered, open_token, with_topic
+from support.sim.teams import ANN, ROOT
 
 from logcluster.core.messaging.producer_tokens import EPOCH_MAX, SEQUENCES_MAX, decode_token
 from logcluster.model import errors
@@ -14,47 +13,16 @@ from logcluster.model.hashing import PARTITIONERS
 from logcluster.model.internal_topics import SCHEDULE_TOPIC
 from logcluster.model.rights import PRODUCER_BYTE_RATE, QuotaKey
 from logcluster.node.messaging import Messaging
-from logcluster.rpc.credentials import PasswordCredentials
 from logcluster.rpc.delegation import ON_BEHALF_OF_KEY, encode_caller
-from logcluster.sim.workload.messaging.client import MessagingClient, Sender, Stored
+from logcluster.sim.workload.messaging.client import Sender, Stored
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, messaging_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.admin_pb2_grpc import AdminServiceStub
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import OutgoingRecord as Record
 
 
-def with_topic(partitions=1, brokers=3, **config):
-    """Call a test with the cluster, and a client of `ann` for each broker. The topic is `t`."""
-
-    def decorate(script):
-        async def play(teams):
-            settings = {name.replace("_", "."): str(value) for name, value in config.items()}
-            await teams.root.admin.create_topic("t", partitions=partitions, config=settings)
-            world, identity = teams.world, PasswordCredentials("ann", PASSWORD)
-            await world.sleep_ms(200)
-            async with AsyncExitStack() as stack:
-                clients = [MessagingClient(world, world.driver, brokers=[n], identity=identity) for n in teams.nodes]
-                await script(teams, [await stack.enter_async_context(client) for client in clients])
-
-        return with_teams(brokers)(play)
-
-    return decorate
-
-
-def numbered(count, size=0, **fields):
-    return [Record(key=b"k%d" % n, value=(b"%d" % n).ljust(size), **fields) for n in range(count)]
-
-
-async def open_token(client, abandoned=b""):
-    return (await client.call("OpenProducer", pb.OpenProducerRequest(topic="t", abandoned_token=abandoned))).token
-
-
 async def send(client, token, records, **fields):
     return await client.call("Send", pb.SendRequest(topic="t", token=token, records=records, **fields))
-
-
-def leader_of(teams, seen_by=0):
-    return teams.image(seen_by).topic_by_name("t").partitions[0].leader_id
 
 
 @with_topic(5, partitioner="crc32", compression_type="gzip")

@@ -49,6 +49,7 @@ from logcluster.broker.requests.transactions import PreparedRequests, Transactio
 from logcluster.core.metadata.image import EMPTY
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.sending import Sending
+from logcluster.messaging.sending_batches import BatchSending
 from logcluster.messaging.transacting import Transacting
 from logcluster.messaging.working import Working
 from logcluster.model.caller import Caller
@@ -152,7 +153,8 @@ def servicers(access: Access) -> dict[str, Any]:
     return {
         "MessagingService": MessagingServicer(
             backend,
-            sending=Sending(backend, ids=beyond, quotas=beyond, schedules=beyond),
+            sending=Sending(backend, ids=beyond, quotas=beyond, scheduling=beyond),
+            batch_sending=BatchSending(backend, ids=beyond, quotas=beyond, unpacking=beyond),
             working=Working(backend, beyond),
             transacting=Transacting(backend, topic=beyond, leases=beyond, timeout_ms_max=beyond),
         ),

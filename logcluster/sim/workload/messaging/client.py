@@ -33,7 +33,7 @@ def is_retriable(error: LogClusterError) -> bool:
     return error.retriable and not isinstance(error, errors.UnknownTopicOrPartition | errors.UnknownTopicId)
 
 
-def _error_of(detail: ErrorDetail) -> LogClusterError:
+def error_of(detail: ErrorDetail) -> LogClusterError:
     """A Python error is definite by its class, so one that follows an unknown outcome becomes a timeout."""
     error = error_from_detail(detail)
     if type(error).__name__ != detail.name:
@@ -186,7 +186,7 @@ class Sender:
         results: list[Stored | LogClusterError] = list(map(Stored, response.partitions, response.offsets))
         for failure in response.failures:
             for index in failure.indexes:
-                results[index] = _error_of(failure.error)
+                results[index] = error_of(failure.error)
         if response.throttle_ms:
             await self._client.clock.sleep_ms(response.throttle_ms)
         return results
