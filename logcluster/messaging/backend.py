@@ -37,6 +37,7 @@ Response = TypeVar("Response")
 
 TOPIC_WAIT_MS: Final = 2_000
 """A topic may just have been created through another broker."""
+LARGE_BATCHES_MAX: Final = 2
 
 
 @dataclass(slots=True, kw_only=True)
@@ -58,6 +59,8 @@ class Backend:
     disk: DiskExecutor
     turns: LoopBudget
     is_stopping: bool = False
+    large_batches: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(LARGE_BATCHES_MAX))
+    """Held while a large batch is decompressed, because its size is unknown and cannot be charged to the pool."""
     _waits: dict[asyncio.Timeout, Callable[[MetadataImage], bool]] = field(default_factory=dict)
 
     def image(self) -> MetadataImage:

@@ -59,11 +59,17 @@ class Member:
         self._shard: tuple[str, int] | None = None
         self._sequence = 0
 
-    async def join(self) -> None:
-        """Join, in the place of an earlier stream of this subscriber if there is one. Cancellation: call `leave`."""
+    async def join(self, *, replace_only: bool) -> bool:
+        """Join, in the place of an earlier stream of this subscriber if there is one. Cancellation: call `leave`.
+
+        Returns:
+            False if it may only replace a member, and there is none, or a recall of that member is running.
+        """
         while not self._membership.is_member:
             try:
-                await self._heartbeat()
+                await self._heartbeat(replace_only=replace_only)
+            except UnknownMemberId:
+                return False
             except UnreleasedInstanceId as error:
                 other = str(error.facts.get("member_id"))
                 if not other.startswith(ID_PREFIX):
@@ -72,6 +78,7 @@ class Member:
                     raise Disconnected("a later stream has the same subscriber_id") from None
                 # Its broker may not have noticed the broken connection, or may have died with the coordinator.
                 await self._remove(other, LEAVE_FOR_A_WHILE_EPOCH)
+        return True
 
     async def leave(self) -> None:
         """Leave the group. If that fails, the session times out."""
@@ -89,8 +96,15 @@ class Member:
             await pause(self.wake, self._membership.heartbeat_interval_ms)
             await self._heartbeat()
 
-    async def _heartbeat(self) -> None:
+    def note_slowest(self, duration_ms: int) -> None:
+        """See `Membership.note_slowest`."""
+        self._membership.note_slowest(duration_ms)
+        if self._membership.has_news:
+            self.wake.set()
+
+    async def _heartbeat(self, *, replace_only: bool = False) -> None:
         request = self._membership.next_heartbeat()
+        request.replace_only = replace_only
         if self._membership.answered(request, await self._call("Heartbeat", request)):
             # At once: the coordinator would wait in vain for the release of a partition that was never reported.
             self._membership.assigned(self._membership.to_assign)

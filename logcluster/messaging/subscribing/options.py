@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.broker.requests.access import Operation
+from logcluster.core.coordinators.groups.members import check_process
 from logcluster.core.metadata.image import TopicImage
 from logcluster.messaging.backend import TOPIC_WAIT_MS, Backend
 from logcluster.model.caller import Caller
@@ -49,6 +50,7 @@ def _check(options: pb.SubscribeOptions) -> None:
         raise InvalidRequest(f"max_unacknowledged must be between 0 and {UNACKNOWLEDGED_MAX:,}")
     if len(options.subscriber_id.encode()) > SUBSCRIBER_ID_BYTES_MAX:
         raise InvalidRequest(f"subscriber_id can have at most {SUBSCRIBER_ID_BYTES_MAX} bytes")
+    check_process(options.process)
     check_partition_count(len(options.partitions))
     if min(options.offset, options.timestamp_ms, *options.partitions) < 0:
         raise InvalidRequest("the offset, the timestamp and the partitions must not be negative")

@@ -138,7 +138,7 @@ class Progress:
             if track.is_revoked != (key in revoked):
                 session.rerouted.set()
                 if self._window.set_revoked(track, key in revoked):
-                    session.send(pb.SubscribeResponse(recall=True))
+                    session.send(pb.SubscribeResponse(recall=True, recall_ms=membership.rebalance_timeout_ms))
 
     async def _follow_transactions(self) -> None:
         """Acknowledge the inputs that Transact has committed through any broker, in case the client does not."""
@@ -226,7 +226,13 @@ class Progress:
         self._window.start(track)
         encoded = self._session.cursor(track).encode()
         self._positions.append(
-            pb.Acknowledgement(topic=track.topic, partition=track.partition, cursor=encoded, offset=track.position - 1)
+            pb.Acknowledgement(
+                topic=track.topic,
+                partition=track.partition,
+                cursor=encoded,
+                offset=track.position - 1,
+                pass_id=track.pass_id,
+            )
         )
 
     async def commit(self) -> None:

@@ -1,14 +1,16 @@
-"""Fetches a subscription's records from one leader, which decodes them, and sends them as the window allows.
+"""Fetches a subscription's records from one leader, and sends them as the window allows.
 
 The size of every fetch is charged to the pool before it is sent. A fetch that waits for records is small, so idle
 streams are cheap, and a stream makes progress even if stalled ones have taken the memory for reading ahead.
+
+The records of a partition without room are kept while the other partitions are read.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import islice
 from typing import Final
 
 from logcluster.broker.cluster_clock import expiry_ms
@@ -17,14 +19,16 @@ from logcluster.client.admin.reset_command import reset_command
 from logcluster.client.retry import is_transient
 from logcluster.core.messaging.window import Track
 from logcluster.messaging.subscribing.leaders import UNREACHABLE_MS, Leaders
+from logcluster.messaging.subscribing.parts import EncodedPart, Part, Response, TypedPart
 from logcluster.messaging.subscribing.session import Session, check_memory
 from logcluster.model.errors import LogClusterError, MessageTooLarge, OffsetOutOfRange
-from logcluster.model.limits import KIB, MIB
-from logcluster.record.expiry import is_expired, may_expire
+from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, KIB, MIB
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, TURN_COST_MAX, in_turns
+from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import data_pb2, messaging_pb2 as pb
 from logcluster.wire.status import error_from_detail
+from logcluster.wire.subscribe_responses import partition_field
 
 log = get_logger("messaging")
 
@@ -32,127 +36,225 @@ FETCH_BYTES_MIN: Final = 8 * KIB
 FETCH_BYTES_MAX: Final = MIB
 GROWTH: Final = 8
 FREE_MEMORY_DIVISOR: Final = 32
-"""A fetch reads ahead by at most this fraction of the user's free memory."""
-PARSED_RECORD_BYTES: Final = 64
-RECORDS_PER_RESPONSE_MAX: Final = 1_000
+"""A fetch or a response takes at most this fraction of the user's free memory."""
+KEPT_FETCHES_MAX: Final = 4
+"""Nothing is fetched while the unsent records amount to this many full fetches."""
+DECOMPRESSED_ON_LOOP_BYTES_MAX: Final = MIB
 IDLE_WAIT_MS: Final = 2_000
 BUSY_WAIT_MS: Final = 100
 BACKOFF_MS: Final = 50
+GATHER_MS: Final = 5
+"""The pause after a response that has only topped up the window. Each acknowledgement would otherwise cause one."""
+TOP_UP_DIVISOR: Final = 8
 SLOW_MS: Final = 1_000
 """If the subscriber takes this long for one fetch, the next one is smaller."""
 STALLED_MS: Final = 3_000
-"""If the subscriber takes nothing for this long while memory is scarce, its fetched records are discarded."""
+"""Records that wait this long are discarded if memory is scarce, or if they keep other partitions from being read."""
 FAILING_MS_MAX: Final = 30_000
 """A transient error that lasts this long ends the stream, so that the client learns of it."""
-
-
-@dataclass(slots=True)
-class _Part:
-    """The fetched records of one partition. Those from `index` on are unsent, and continue at `position`."""
-
-    track: Track
-    position: int
-    leader_epoch: int
-    fetched: data_pb2.PartitionFetch
-    size_bytes: int
-    may_expire: bool
-    index: int = 0
 
 
 class Reader:
     """Reads some partitions of one leader. It can be cancelled at any time: positions move only as records are sent."""
 
-    def __init__(self, session: Session, leaders: Leaders, broker_id: int, tracks: Sequence[Track]) -> None:
+    def __init__(
+        self, session: Session, leaders: Leaders, scope: TaskScope, broker_id: int, tracks: Sequence[Track]
+    ) -> None:
         self._session = session
+        self._window = session.window
         self._clock = session.backend.clock
         self._leaders = leaders
+        self._scope = scope
         self._broker_id = broker_id
         self._tracks = dict.fromkeys(tracks)
         """In the order of the next fetch. A partition that has been served goes last."""
+        self._parts: dict[Track, Part] = {}
+        """In the order of the next response."""
         self._large: dict[Track, int] = {}
-        """The size of the next record, if it did not fit."""
+        """The size of the next record or batch, if it did not fit."""
         self._failing: dict[Track, tuple[int, int]] = {}
         """When a partition began to fail, and when to try it again."""
+        self._behind: set[Track] = set()
         self._wanted_bytes = FETCH_BYTES_MIN
-        self._held_bytes = 0
-        self._is_behind = False
+        self._kept_bytes = self._fetch_bytes = 0
+        self._is_slow = False
 
     async def run(self) -> None:
         try:
             while True:
-                if not await self._read():
-                    self._hold(0)
-                    self._wanted_bytes = FETCH_BYTES_MIN
-                    await self._session.writable.until(self._can_send)
+                await self._send_until(self._can_fetch)
+                pause_ms = await self._fetch()
+                if pause_ms > 0:
+                    await self._pause(pause_ms)
         finally:
-            self._hold(0)
+            self._reserve(0)
+            self._keep(-self._kept_bytes)
+            self._parts.clear()
 
-    def _hold(self, size_bytes: int) -> None:
-        self._session.charge(size_bytes - self._held_bytes)
-        self._held_bytes = size_bytes
+    def _reserve(self, size_bytes: int) -> None:
+        self._session.charge(size_bytes - self._fetch_bytes)
+        self._fetch_bytes = size_bytes
 
-    def _can_send(self) -> bool:
-        return self._session.window.room > 0 and not self._session.unsent
+    def _keep(self, added_bytes: int) -> None:
+        self._session.charge(added_bytes)
+        self._kept_bytes += added_bytes
 
-    async def _read(self) -> bool:
-        """Fetch once, and send the records. Returns False if the subscriber must make room first."""
-        self._hold(0)
-        if self._large and not self._can_send():
+    def _spare_bytes(self, size_bytes: int = FETCH_BYTES_MAX) -> int:
+        return self._session.spare_bytes(size_bytes, FETCH_BYTES_MIN, divisor=FREE_MEMORY_DIVISOR)
+
+    def _is_crowded(self) -> bool:
+        return bool(self._parts) and self._kept_bytes > KEPT_FETCHES_MAX * self._spare_bytes()
+
+    def _has_sendable(self) -> bool:
+        return not self._window.is_full and any(map(self._window.has_room, self._parts))
+
+    def _needs_records(self, track: Track) -> bool:
+        return track not in self._parts and self._window.has_room(track)
+
+    def _can_fetch(self) -> bool:
+        if self._window.is_full or self._has_sendable() or self._is_crowded():
             return False
-        parts, pause_ms = await self._fetch()
-        size_bytes = sum(part.size_bytes for part in parts)
-        self._hold(size_bytes)
-        is_behind, self._is_behind = self._is_behind, False
-        began_ms, session = self._clock.monotonic_ms(), self._session
-        while parts:
-            if await session.writable.until(self._can_send, STALLED_MS):
-                self._send(parts)
-                await session.backend.turns.next()
-            elif size_bytes > FETCH_BYTES_MIN and not session.fits(FREE_MEMORY_DIVISOR * FETCH_BYTES_MAX):
-                return False
-        self._hold(0)
-        taken_ms = self._clock.monotonic_ms() - began_ms
-        if (is_behind or 2 * size_bytes > FETCH_BYTES_MIN) and taken_ms < SLOW_MS:
-            self._wanted_bytes = min(
-                max(size_bytes, self._wanted_bytes if is_behind else FETCH_BYTES_MIN) * GROWTH, FETCH_BYTES_MAX
-            )
+        may_read_ahead = not (self._large or self._is_slow)
+        return (may_read_ahead or not self._session.unsent) and any(map(self._needs_records, self._tracks))
+
+    async def _pause(self, duration_ms: int) -> None:
+        until_ms = self._clock.monotonic_ms() + duration_ms
+        await self._send_until(lambda: not self._parts or self._clock.monotonic_ms() >= until_ms, wait_ms=BACKOFF_MS)
+        await self._clock.sleep_ms(max(0, until_ms - self._clock.monotonic_ms()))
+
+    async def _send_until(self, condition: Callable[[], bool], *, wait_ms: int = SLOW_MS) -> None:
+        session = self._session
+        while True:
+            self._discard_stalled()
+            if condition():
+                return
+            if not session.unsent and self._has_sendable():
+                await self._send()
+            else:
+                await session.writable.wait(wait_ms if self._parts else None)
+
+    def _discard_stalled(self) -> None:
+        if self._kept_bytes <= FETCH_BYTES_MIN:
+            return
+        is_in_the_way = len(self._parts) < len(self._tracks) and self._is_crowded()
+        if is_in_the_way or self._spare_bytes() < FETCH_BYTES_MAX:
+            stalled_ms = self._clock.monotonic_ms() - STALLED_MS
+            for part in [part for part in self._parts.values() if part.fetched_ms <= stalled_ms]:
+                self._discard(part)
+
+    def _discard(self, part: Part) -> None:
+        del self._parts[part.track]
+        self._keep(-part.size_bytes)
+        self._is_slow |= self._clock.monotonic_ms() - part.fetched_ms >= SLOW_MS
+
+    async def _send(self) -> None:
+        """Send one response, and let other work run."""
+        session, window = self._session, self._window
+        size_bytes = self._spare_bytes()
+        response = Response(
+            size_bytes_max=size_bytes,
+            decompressed_bytes_max=min(GROWTH * size_bytes, DECOMPRESSED_ON_LOOP_BYTES_MAX),
+            now_ms=expiry_ms(self._clock),
+        )
+        held_bytes, large = window.size_bytes, None
+        for track in list(islice(filter(window.has_room, self._parts), PARTITIONS_PER_TURN)):
+            if window.has_room(track):
+                self._add(self._parts[track], response)
+            if isinstance(part := self._parts.get(track), EncodedPart) and part.large:
+                large = part
+            if large or response.is_full:
+                break
+        if response.fields:
+            session.send_encoded(b"".join(response.fields))
+        added_bytes = window.size_bytes - held_bytes
+        session.backend.turns.spend(min(response.cost, TURN_COST_MAX))
+        del response
+        if large is not None:
+            await self._decompress(large)
+        elif self._parts and TOP_UP_DIVISOR * added_bytes < held_bytes and not self._has_sendable():
+            await self._clock.sleep_ms(GATHER_MS)
         else:
-            self._wanted_bytes = max(self._wanted_bytes // GROWTH, FETCH_BYTES_MIN)
-        if pause_ms > taken_ms:
-            await self._clock.sleep_ms(pause_ms - taken_ms)
-        return True
+            await session.backend.turns.next()
+
+    def _add(self, part: Part, response: Response) -> None:
+        session, track, first_offset, size_bytes = self._session, part.track, part.position, part.size_bytes
+        if track.position != first_offset or not track.is_readable:
+            return self._discard(part)
+        try:
+            fields = part.take(response)
+        except LogClusterError as error:
+            self._discard(part)
+            return self._failed(track, error)
+        finally:
+            self._keep(part.size_bytes - size_bytes)
+        self._parts[track] = self._parts.pop(track)
+        if track.position > first_offset:
+            self._failing.pop(track, None)
+        if part.is_done:
+            self._discard(part)
+        if not fields:
+            return session.progressed.set()  # the commit passes what was skipped
+        head = pb.PartitionRecords(
+            topic=track.topic,
+            partition=track.partition,
+            cursor=session.cursor(track).encode(),
+            first_offset=first_offset,
+            pass_id=track.pass_id,
+        )
+        response.fields += partition_field(head, fields)
+        return None
+
+    async def _decompress(self, part: EncodedPart) -> None:
+        """Decompress a large batch on a thread, and keep as much of it as the memory allows."""
+        session, backend, track, size_bytes = self._session, self._session.backend, part.track, part.size_bytes
+        async with backend.large_batches:
+            kept_bytes_max = session.spare_bytes(DECOMPRESSED_BATCH_SIZE_BYTES_MAX, FETCH_BYTES_MIN, divisor=2)
+            try:
+                cutter = await backend.disk.run(partial(part.decompress_large, kept_bytes_max))
+            except LogClusterError as error:
+                self._discard(part)
+                return self._failed(track, error)
+        if len(cutter.data) > FETCH_BYTES_MIN and not session.may_hold(len(cutter.data)):
+            self._large[track] = len(cutter.data)  # the next fetch waits for this much memory
+            return self._discard(part)
+        part.open(cutter)
+        return self._keep(part.size_bytes - size_bytes)
 
     def _plan(self) -> tuple[list[Track], int]:
         """Return the partitions and the size of the next fetch."""
-        session, now_ms, size_bytes = self._session, self._clock.monotonic_ms(), self._wanted_bytes
-        while size_bytes > FETCH_BYTES_MIN and not session.fits(FREE_MEMORY_DIVISOR * size_bytes):
-            size_bytes //= 2
-        pool, user, tracks = session.backend.pool, session.caller.principal, []
-        for track in self._tracks:
+        session, now_ms = self._session, self._clock.monotonic_ms()
+        if self._is_slow or any(now_ms - part.fetched_ms >= SLOW_MS for part in self._parts.values()):
+            self._wanted_bytes, self._is_slow = FETCH_BYTES_MIN, False
+        size_bytes, tracks = self._spare_bytes(self._wanted_bytes), []
+        for track in filter(self._needs_records, self._tracks):
             since_ms, retry_ms = self._failing.get(track, (now_ms, now_ms))
             if not track.is_readable or retry_ms > now_ms:
                 continue
             if (needed := self._large.get(track, 0)) > size_bytes:
-                if not pool.fits(user, needed) and needed > pool.overdraft_bytes(user):
+                if not session.may_hold(needed):
                     if now_ms - since_ms >= FAILING_MS_MAX:
-                        check_memory(pool, user, needed)
+                        check_memory(session.backend.pool, session.caller.principal, needed)
                     self._postpone(track)
                     continue
                 size_bytes = needed
             tracks.append(track)
         return tracks, size_bytes
 
-    async def _fetch(self) -> tuple[deque[_Part], int]:
-        """Return the fetched records, and how long to wait before the next fetch."""
+    async def _fetch(self) -> int:
+        """Fetch once, and return how long to wait before the next fetch."""
         tracks, size_bytes = self._plan()
-        self._hold(size_bytes)
-        is_idle = size_bytes <= FETCH_BYTES_MIN and len(tracks) == len(self._tracks)
+        if not tracks:
+            self._session.rerouted.set()
+            return BACKOFF_MS
+        self._reserve(size_bytes)
+        is_idle = size_bytes <= FETCH_BYTES_MIN and not self._failing and self._behind.isdisjoint(tracks)
+        is_encoded = self._session.options.encoded
         request = data_pb2.FetchRequest(
             max_wait_ms=IDLE_WAIT_MS if is_idle else BUSY_WAIT_MS,
             max_bytes=size_bytes,
             strict_max_bytes=True,
             isolation=data_pb2.ISOLATION_READ_COMMITTED,
-            format=data_pb2.FETCH_FORMAT_RECORDS,
+            format=data_pb2.FETCH_FORMAT_BATCHES if is_encoded else data_pb2.FETCH_FORMAT_RECORDS,
         )
         asked: dict[tuple[str, int], tuple[Track, int, int]] = {}
         async for some in in_turns(tracks, self._clock):
@@ -167,78 +269,86 @@ class Reader:
                     leader_epoch=epoch,
                     last_fetched_epoch=track.leader_epoch,
                 )
-        parts: deque[_Part] = deque()
         earliest_ms = self._clock.monotonic_ms() + BACKOFF_MS
-        response = await self._leaders.call(self._broker_id, "Fetch", request) if tracks else None
+        is_abandoned, response = await self._call(request, tracks)
         if response is None:
+            self._reserve(0)
+            if is_abandoned:
+                return 0
             self._session.rerouted.set()
-            return parts, BACKOFF_MS
+            return BACKOFF_MS
         failing = {track: self._failing[track] for track in tracks if track in self._failing}
+        kept_bytes = self._kept_bytes
         async for answers in in_turns(response.partitions, self._clock):
             for fetched in answers:
                 track, position, epoch = asked[fetched.topic, fetched.partition]
-                if track.position == position and self._take(track, epoch, fetched, parts):
+                if track.position == position and self._take(track, epoch, fetched):
                     self._tracks[track] = self._tracks.pop(track)
                     earliest_ms = 0
+        self._reserve(0)
         for track, times in failing.items():
-            if self._failing[track] is times:
+            if self._failing[track] is times and track not in self._parts:
                 del self._failing[track]
+        self._adapt(self._kept_bytes - kept_bytes, is_behind=not self._behind.isdisjoint(tracks))
         # A leader that is stopping responds without waiting for records.
-        return parts, max(response.throttle_ms, earliest_ms - self._clock.monotonic_ms())
+        return max(response.throttle_ms, earliest_ms - self._clock.monotonic_ms())
 
-    def _take(self, track: Track, epoch: int, fetched: data_pb2.PartitionFetch, parts: deque[_Part]) -> bool:
+    async def _call(
+        self, request: data_pb2.FetchRequest, tracks: Sequence[Track]
+    ) -> tuple[bool, data_pb2.FetchResponse | None]:
+        """Make a fetch, and meanwhile serve the partitions that had no room.
+
+        Returns:
+            Whether the fetch was abandoned, and its response unless it has failed transiently.
+        """
+        fetch = partial(self._leaders.call, self._broker_id, "Fetch", request)
+        asked = set(tracks)
+        blocked = [track for track in self._tracks if track not in asked and not self._needs_records(track)]
+        if not blocked:
+            return False, await fetch()
+        # A fetch that only waits for new records is given up when another partition needs one.
+        waiting = blocked if self._behind.isdisjoint(asked) else []
+        task = self._scope.spawn(fetch(), name="fetch")
+        task.add_done_callback(lambda _: self._session.writable.notify())
+        try:
+            await self._send_until(lambda: task.done() or any(map(self._needs_records, waiting)))
+            return (False, task.result()) if task.done() else (True, None)
+        finally:
+            task.cancel()
+
+    def _adapt(self, fetched_bytes: int, *, is_behind: bool) -> None:
+        if is_behind or 2 * fetched_bytes > FETCH_BYTES_MIN:
+            size_bytes = max(fetched_bytes, self._wanted_bytes if is_behind else FETCH_BYTES_MIN)
+            self._wanted_bytes = min(size_bytes * GROWTH, FETCH_BYTES_MAX)
+        else:
+            self._wanted_bytes = max(self._wanted_bytes // GROWTH, FETCH_BYTES_MIN)
+
+    def _take(self, track: Track, epoch: int, fetched: data_pb2.PartitionFetch) -> bool:
         """Handle one partition of a response, and return whether it had anything to report."""
         self._large.pop(track, None)
-        self._is_behind |= fetched.next_offset < fetched.last_stable_offset
+        if fetched.next_offset < fetched.last_stable_offset:
+            self._behind.add(track)
+        else:
+            self._behind.discard(track)
         if fetched.error.code:
             self._failed(track, error_from_detail(fetched.error), fetched.log_start_offset)
         elif fetched.HasField("diverging_epoch"):
             self._diverged(track, fetched.diverging_epoch)
-        elif fetched.records:
-            encoded = fetched.SerializeToString()  # `ByteSize` costs the same
-            size_bytes = len(encoded) + PARSED_RECORD_BYTES * len(fetched.records)
-            parts.append(_Part(track, track.position, epoch, fetched, size_bytes, may_expire(encoded)))
-        elif fetched.next_offset > track.position:
+        elif fetched.next_offset <= track.position:
+            return False
+        elif self._session.options.encoded or fetched.records:
+            kind = EncodedPart if self._session.options.encoded else TypedPart
+            part = self._parts[track] = kind(self._window, track, epoch, fetched, now_ms=self._clock.monotonic_ms())
+            self._keep(part.size_bytes)
+        else:
             track.position, track.leader_epoch = fetched.next_offset, epoch
             self._session.progressed.set()
-        else:
-            return False
         return True
 
-    def _send(self, parts: deque[_Part]) -> None:
-        session, response = self._session, pb.SubscribeResponse()
-        room = min(session.window.room, RECORDS_PER_RESPONSE_MAX)
-        while parts and room and len(response.partitions) < PARTITIONS_PER_TURN:
-            part = parts.popleft()
-            if part.track.position == part.position and part.track.is_readable:
-                room -= self._add(response, part, room)
-                if part.index < len(part.fetched.records):
-                    parts.append(part)
-        if response.partitions:
-            session.send(response)
-
-    def _add(self, response: pb.SubscribeResponse, part: _Part, count_max: int) -> int:
-        """Move records into a response, and return how many were taken, including expired ones."""
-        session, track, count = self._session, part.track, len(part.fetched.records)
-        records = taken = part.fetched.records[part.index : part.index + count_max]
-        if part.may_expire:
-            now_ms = expiry_ms(self._clock)
-            records = [one for one in taken if not is_expired(((it.key, it.value) for it in one.headers), now_ms)]
-            session.progressed.set()
-        track.leader_epoch = part.leader_epoch
-        if records:
-            record_bytes = part.size_bytes // count - PARSED_RECORD_BYTES
-            session.window.sent(track, [record.offset for record in records], record_bytes)
-            cursor = session.cursor(track).encode()
-            response.partitions.add(topic=track.topic, partition=track.partition, cursor=cursor, records=records)
-        part.index += len(taken)
-        part.position = track.position = taken[-1].offset + 1 if part.index < count else part.fetched.next_offset
-        return len(taken)
-
-    def _failed(self, track: Track, error: LogClusterError, log_start_offset: int) -> None:
+    def _failed(self, track: Track, error: LogClusterError, log_start_offset: int = 0) -> None:
         size_bytes = int(str(error.facts.get("size_bytes", 0)))
         is_deleted = isinstance(error, OffsetOutOfRange) and track.position < log_start_offset
-        if isinstance(error, MessageTooLarge) and self._held_bytes < size_bytes <= STRICT_RECORD_BYTES_MAX:
+        if isinstance(error, MessageTooLarge) and 0 < self._fetch_bytes < size_bytes <= STRICT_RECORD_BYTES_MAX:
             self._large[track] = size_bytes + KIB  # the leader's first estimate omits the envelope
         elif is_deleted and (track.is_at_beginning or self._session.options.skip_deleted):
             if not track.is_at_beginning:

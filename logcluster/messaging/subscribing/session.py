@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from logcluster.client.group.membership import MemberOptions, Membership
-from logcluster.core.messaging.window import Track, Window
+from logcluster.core.messaging.window import ENCODED_WINDOW_BYTES, TYPED_WINDOW_BYTES, Track, Window
 from logcluster.core.metadata.image import TopicImage
 from logcluster.core.rights.pools import Pool
 from logcluster.messaging.backend import Backend
@@ -52,13 +52,17 @@ class Session:
         self.options = pb.SubscribeOptions.FromString(options.SerializeToString())  # a part keeps its request in memory
         self.topic_ids = {name: topic.topic_id for name, topic in topics.items()}
         self.partition_counts = {name: len(topic.partitions) for name, topic in topics.items()}
-        self.window = Window(options.max_unacknowledged or UNACKNOWLEDGED_DEFAULT)
+        if options.encoded:
+            self.window = Window(options.max_unacknowledged or None, ENCODED_WINDOW_BYTES)
+        else:
+            self.window = Window(options.max_unacknowledged or UNACKNOWLEDGED_DEFAULT, TYPED_WINDOW_BYTES)
         self.membership = Membership(
             MemberOptions(
                 group=self.group,
                 topics=tuple(topics),
                 instance_id=options.subscriber_id or None,
                 client_id=caller.client_id,
+                process=options.process,
             ),
             self.new_id,
         )
@@ -97,6 +101,18 @@ class Session:
         pool = self.backend.pool
         return pool.fits(self.caller.principal, size_bytes + pool.share_bytes // 4)
 
+    def spare_bytes(self, size_bytes_max: int, size_bytes_min: int, *, divisor: int) -> int:
+        """Return a size between the limits that is at most this fraction of the free memory, if there is one."""
+        size_bytes = size_bytes_max
+        while size_bytes > size_bytes_min and not self.fits(divisor * size_bytes):
+            size_bytes //= 2
+        return max(size_bytes, size_bytes_min)
+
+    def may_hold(self, size_bytes: int) -> bool:
+        """Return whether there is memory for a batch or record without which a partition cannot continue."""
+        pool, user = self.backend.pool, self.caller.principal
+        return pool.fits(user, size_bytes) or size_bytes <= pool.overdraft_bytes(user)
+
     def admit(self, size_bytes: int) -> None:
         """Count lasting memory, or raise `Overloaded`. A user who holds little may use the pool's reserve."""
         pool, user = self.backend.pool, self.caller.principal
@@ -104,7 +120,9 @@ class Session:
         self.charge(size_bytes)
 
     def send(self, response: pb.SubscribeResponse) -> None:
-        data = response.SerializeToString()
+        self.send_encoded(response.SerializeToString())
+
+    def send_encoded(self, data: bytes) -> None:
         self.charge(len(data))
         self.unsent.append(data)
         self.is_accepted = True

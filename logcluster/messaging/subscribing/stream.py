@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any, Final, Protocol
 
 from logcluster.broker.requests.access import Operation
-from logcluster.core.messaging.window import BYTES_PER_RECORD, Track
+from logcluster.core.messaging.window import Track
 from logcluster.core.metadata.image import TopicImage
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.subscribing.leaders import Leaders
@@ -104,15 +104,15 @@ class _Stream:
         self._silent_ms = self._leaderless_ms = 0
         """Counted in ticks, so that a pause of this process does not count."""
         self._is_closing = self._is_keepalive_due = False
+        self._is_busy = True
+        """Until a request says otherwise."""
         self._ended = asyncio.Event()
         self._error: BaseException | None = None
 
     async def open(self, first: pb.SubscribeRequest) -> None:
         session = self._session
         try:
-            session.admit(
-                STREAM_BYTES + TOPIC_BYTES * len(first.options.topics) + BYTES_PER_RECORD * session.window.room
-            )
+            session.admit(STREAM_BYTES + TOPIC_BYTES * len(first.options.topics) + session.window.memory_bytes)
             await self._apply(first)
             self._backend.admit(session.caller)
         except BaseException:
@@ -161,9 +161,9 @@ class _Stream:
             await self._clock.sleep_ms(TAKEOVER_MS)
             with suppress(LogClusterError):
                 await self._progress.commit()
-            # A client reconnects only after its current record, so a busy one gets the whole session timeout.
-            is_busy = any(track.unacknowledged for track in self._session.window.tracks.values())
-            if not is_busy or self._silent_ms > SILENCE_MS:
+            # Another member would repeat the work in progress, so such a client gets the whole session timeout.
+            has_records = any(track.unacknowledged for track in self._session.window.tracks.values())
+            if not has_records or self._silent_ms > SILENCE_MS:
                 await self._member.leave()
         else:
             # The client waits for the status, and gets no keepalives any more.
@@ -188,9 +188,16 @@ class _Stream:
     async def _apply(self, request: pb.SubscribeRequest) -> int:
         """Apply a request, and return how many of its parts had an effect."""
         session, count = self._session, 0
+        if request.slowest_ms < 0:
+            raise InvalidRequest("slowest_ms must not be negative")
+        if request.slowest_ms:
+            self._member.note_slowest(request.slowest_ms)
         async for some in in_turns(request.acknowledgements, self._clock):
             count += sum(map(self._progress.acknowledge, some))
         count += request.recalled and session.window.recalled()
+        if self._is_busy and not request.is_busy:
+            self._is_busy = False
+            count += 1
         if count:
             session.writable.notify()
             session.progressed.set()
@@ -202,8 +209,8 @@ class _Stream:
         session, progress = self._session, self._progress
         accept_ms = self._clock.monotonic_ms() + START_WAIT_MS
         if session.group:
-            await progress.commit_for_earlier_streams()
-            await self._member.join()
+            if not await self._join():
+                return await self._close()
             self._scope.spawn(self._member.send_heartbeats(), name="heartbeats")
             self._scope.spawn(self._member.watch(), name="watch")
         while True:
@@ -219,6 +226,20 @@ class _Stream:
             await self._clock.sleep_ms(COMMIT_INTERVAL_MS)
             if not (progress.is_starting or progress.needs_commit or self._is_closing):
                 await session.progressed.wait()
+
+    async def _join(self) -> bool:
+        """Returns False if the client closes the stream first. A busy one, which may hang, gets no new membership."""
+        session = self._session
+        while True:
+            await self._progress.commit_for_earlier_streams()
+            if await self._member.join(replace_only=self._is_busy):
+                return True
+            self._progress.announce()
+            while self._is_busy and not self._is_closing:
+                session.progressed.clear()
+                await session.progressed.wait()
+            if self._is_closing:
+                return False
 
     async def _close(self) -> None:
         session, error = self._session, None
@@ -258,7 +279,8 @@ class _Stream:
             self._backend.check_current()
             raise LeaderNotAvailable(f"{track.topic}-{track.partition} has no leader")
         self._is_keepalive_due = not self._is_keepalive_due
-        if self._is_keepalive_due and session.group and not session.window.room:
+        window = session.window
+        if self._is_keepalive_due and session.group and not all(map(window.has_room, window.tracks.values())):
             self._progress.is_window_full = True
             session.progressed.set()
         if self._is_keepalive_due and session.is_accepted and not session.unsent:
@@ -283,7 +305,7 @@ class _Stream:
                 del self._readers[broker_id]
         for broker_id, tracks in plan.items():
             if broker_id not in self._readers:
-                reader = Reader(session, self._leaders, broker_id, tracks)
+                reader = Reader(session, self._leaders, self._scope, broker_id, tracks)
                 self._readers[broker_id] = tracks, self._scope.spawn(reader.run(), name="reader")
 
     def _topic(self, name: str) -> TopicImage:

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import AsyncExitStack
 from unittest.mock import patch
 
-import grpc
 import pytest
-from support.sim.teams import PASSWORD, with_teams
+from support.sim.subscriptions import drain, error_of, places, received, span, with_scene
 
 from logcluster.messaging.cursors import cursor_of
 from logcluster.messaging.subscribing.stream import SILENCE_MS, TAKEOVER_MS
@@ -17,105 +15,9 @@ from logcluster.model import errors
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.rights import CONSUMER_BYTE_RATE, AclOperation, QuotaKey
-from logcluster.rpc.credentials import PasswordCredentials
-from logcluster.sim.workload.messaging.client import MessagingClient, Transactor
-from logcluster.sim.workload.messaging.subscription import Subscription
+from logcluster.sim.workload.messaging.client import Transactor
 from logcluster.wire.gen.logcluster.v1 import groups_pb2, messaging_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.groups_pb2_grpc import GroupServiceStub
-from logcluster.wire.status import error_from_rpc
-
-
-class Scene:
-    """A cluster with the topic `t`. The group is `g`."""
-
-    def __init__(self, teams, stack):
-        self.teams, self.world, self.nodes, self.admin = teams, teams.world, teams.nodes, teams.root.admin
-        self.sleep_ms = teams.world.sleep_ms
-        self._stack = stack
-
-    async def client(self, via=0, user="ann"):
-        identity = user and PasswordCredentials(user, PASSWORD)
-        client = MessagingClient(self.world, self.world.driver, brokers=[via], identity=identity)
-        return await self._stack.enter_async_context(client)
-
-    async def subscribe(self, client=None, topic="t", **options):
-        subscription = Subscription(client or await self.client(), topic, **options)
-        await subscription.open()
-        return subscription
-
-    async def raw(self, *acknowledgements, via=0, user="ann", **options):
-        call = (await self.client(via, user)).stub.Subscribe()
-        await call.write(pb.SubscribeRequest(options={"topics": ["t"], **options}, acknowledgements=acknowledgements))
-        return call
-
-    async def write(self, count, partitions=(0,), size=1, topic="t", **options):
-        async with self.teams.root.producer(compression="none") as producer:
-            for partition in partitions:
-                for _ in range(count):
-                    producer.send_nowait(topic, bytes(size), partition=partition, **options)
-
-    async def committed(self):
-        await self.sleep_ms(300)
-        return [item.offset for _, item in sorted((await self.admin.groups.offsets("g")).items())]
-
-    async def events(self):
-        return [event.kind for event in await self.admin.groups.events("g")]
-
-    def leader(self, topic="t"):
-        return self.teams.image().topic_by_name(topic).partitions[0].leader_id
-
-    @property
-    def pool(self):
-        return self.nodes[0].node.context.pools["messaging"]
-
-
-def with_scene(partitions=1, brokers=1, **settings):
-    def decorate(script):
-        async def play(teams):
-            await teams.root.admin.create_topic("t", partitions=partitions, config={"max.message.bytes": 8 * MIB})
-            async with AsyncExitStack() as stack, asyncio.timeout(100):
-                await script(Scene(teams, stack))
-
-        return with_teams(brokers, **settings)(play)
-
-    return decorate
-
-
-def places(messages):
-    return [(message.acknowledgement.partition, message.record.offset) for message in messages]
-
-
-def span(start, end, partitions=(0,)):
-    return [(partition, offset) for partition in partitions for offset in range(start, end)]
-
-
-async def drain(subscription, timeout_ms=1_000):
-    """Take and acknowledge everything. The result is sorted only by partition."""
-    found = []
-    while messages := await subscription.take(10_000, timeout_ms=timeout_ms):
-        found += places(messages)
-    return sorted(found, key=lambda place: place[0])
-
-
-async def received(call):
-    """Return the acknowledgements for what a raw stream receives until it is idle."""
-    found, idle_count = [], 0
-    while idle_count < 2:
-        parts = (await call.read()).partitions
-        idle_count += not parts
-        for part in parts:
-            fields = {"topic": part.topic, "partition": part.partition, "cursor": part.cursor}
-            found += [pb.Acknowledgement(offset=record.offset, **fields) for record in part.records]
-    return found
-
-
-async def error_of(call):
-    try:
-        while await call.read() is not grpc.aio.EOF:
-            pass
-    except grpc.aio.AioRpcError as error:
-        return error_from_rpc(error)
-    return None
 
 
 @with_scene()
@@ -132,8 +34,8 @@ async def test_the_window_limits_records_and_bytes_and_only_acknowledgements_are
     assert await error_of(call) is None
     assert "left" in await scene.events()
     assert (await scene.committed(), scene.pool.used_bytes) == ([3], 0)
-    await scene.write(7, size=MIB)
-    assert len(await received(await scene.raw(offset=10))) == 4
+    await scene.write(18, size=MIB)
+    assert len(await received(await scene.raw(offset=10))) == (16 if scene.encoded else 4)
 
 
 @with_scene()
@@ -461,6 +363,7 @@ async def test_invalid_requests_end_the_stream_and_commit_nothing(scene):
         {"group": "g", "offset": 0},
         {"partitions": [-1]},
         {"max_unacknowledged": 100_001},
+        {"process": "é" * 128},
     ):
         calls.append(await scene.raw(**options))
     assert [type(await error_of(call)) for call in calls] == [errors.InvalidRequest] * len(calls)
@@ -471,7 +374,8 @@ async def test_invalid_requests_end_the_stream_and_commit_nothing(scene):
 
 @with_scene()
 async def test_the_caller_s_permissions_and_quota_apply(scene):
-    await scene.write(50, size=1_000)
+    for _ in range(10):
+        await scene.write(5, size=1_000)
     assert not (await error_of(await scene.raw(user=None))).retriable
     await received(call := await scene.raw(max_unacknowledged=1))
     async with scene.teams.denied("t", AclOperation.READ):
@@ -501,7 +405,7 @@ async def test_requests_without_an_effect_are_read_slowly(scene):
     assert scene.world.now_ms - began_ms >= 2_000
 
 
-@with_scene()
+@with_scene(formats=["typed"])
 async def test_a_record_above_the_limit_is_reported_after_those_before_it(scene):
     await scene.write(1)
     await scene.write(1, headers=[("k" * 4 * MIB, b"")])  # each character counts as four bytes
@@ -521,7 +425,7 @@ async def test_stalled_streams_are_bounded_and_neither_starve_others_nor_keep_th
     await scene.sleep_ms(4_000)
     assert scene.pool.used_bytes < 1.5 * MIB
     assert await drain(await scene.subscribe()) == span(0, 30)
-    stalled += [await scene.raw(latest=True) for _ in range(20)]
+    stalled += [await scene.raw(latest=True) for _ in range(40)]
     assert isinstance(await error_of(stalled[-1]), errors.Overloaded)
     assert await drain(await scene.subscribe(await scene.client(user="bob"))) == span(0, 30)
     await scene.sleep_ms(SILENCE_MS)

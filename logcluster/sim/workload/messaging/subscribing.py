@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from logcluster.model.errors import PartitionNotAssigned
@@ -12,6 +13,7 @@ from logcluster.sim.workload.messaging.subscription import Message, Subscription
 from logcluster.workloads.records import key_of
 
 POLL_MS: Final = 300
+ENCODED_SHARE: Final = 0.7
 WINDOWS: Final = (2, 10, 0)
 
 
@@ -20,6 +22,17 @@ def _places(messages: list[Message]) -> list[Place]:
 
 
 class _Subscriber(MessagingActor):
+    def _subscribe(
+        self, client: MessagingClient, *topics: str, windows: Sequence[int], group: str = ""
+    ) -> Subscription:
+        return Subscription(
+            client,
+            *topics,
+            group=group,
+            max_unacknowledged=self.rng.choice(windows),
+            encoded=self.rng.random() < ENCODED_SHARE,
+        )
+
     async def _take(self, subscription: Subscription) -> list[Message]:
         count_max = 50 if self.book.is_calm else self.rng.choice((1, 1, 3, 20))
         messages = await subscription.take(count_max, timeout_ms=POLL_MS)
@@ -33,7 +46,7 @@ class TailingActor(_Subscriber):
     group = "the subscriber without a group"
 
     async def use(self, client: MessagingClient) -> None:
-        subscription = Subscription(client, EVENTS, RESULTS, max_unacknowledged=self.rng.choice(WINDOWS[1:]))
+        subscription = self._subscribe(client, EVENTS, RESULTS, windows=WINDOWS[1:])
         partitions = range(self.book.partition_counts[-1])
         self._voice.mark("assign", {key_of(topic, number): 0 for topic in (EVENTS, RESULTS) for number in partitions})
         while not self.is_stopping:
@@ -48,7 +61,7 @@ class MemberActor(_Subscriber):
     group = READERS
 
     async def use(self, client: MessagingClient) -> None:
-        subscription = Subscription(client, EVENTS, group=self.group, max_unacknowledged=self.rng.choice(WINDOWS))
+        subscription = self._subscribe(client, EVENTS, windows=WINDOWS, group=self.group)
         self._voice.mark("subscribe", [EVENTS])
         self._transactor = Transactor(client)
         reached: dict[int, int] = {}

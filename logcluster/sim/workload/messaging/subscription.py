@@ -10,9 +10,11 @@ from typing import Any, Final, NamedTuple
 import grpc
 
 from logcluster.model.errors import Disconnected, LogClusterError
+from logcluster.record.batch import read_all
+from logcluster.record.header import APPEND_TIME_FLAG, BatchHeader, seal
 from logcluster.sim.workload.messaging.client import MessagingClient, is_retriable
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
-from logcluster.wire.gen.logcluster.v1.record_pb2 import Record
+from logcluster.wire.gen.logcluster.v1.record_pb2 import Header, Record
 from logcluster.wire.status import error_from_rpc
 
 TICK_S: Final = 0.1
@@ -27,6 +29,26 @@ class Message(NamedTuple):
 
     record: Record
     acknowledgement: pb.Acknowledgement
+
+
+def records_of(part: pb.PartitionRecords) -> list[Record]:
+    """Return the records of a typed or an encoded stream."""
+    records = list(part.records)
+    for batch in part.batches:
+        attributes, time_ms = APPEND_TIME_FLAG * batch.is_append_time, batch.base_timestamp_ms
+        header = BatchHeader(batch.base_offset, 0, 0, 0, 0, attributes, 0, time_ms, time_ms, -1, -1, -1, batch.count)
+        records += (
+            Record(
+                offset=one.offset,
+                timestamp_ms=one.timestamp,
+                key=one.key,
+                value=one.value,
+                headers=[Header(key=key, value=value) for key, value in one.headers],
+            )
+            for one in read_all(seal(header, batch.data), batch.count)
+            if one.offset >= part.first_offset
+        )
+    return records
 
 
 class Subscription:
@@ -48,6 +70,7 @@ class Subscription:
         self._current: list[Message] = []
         self._unsent: dict[tuple[str, int], pb.Acknowledgement] = {}
         self._unsent_count = self._silent_ticks = self._failure_count = 0
+        self._taken_ms = self._slowest_ms = 0
         self._is_accepted = self._is_recalled = self._is_closing = False
         self._stream: asyncio.Task[None] | None = None
         self._changed, self._must_write = asyncio.Event(), asyncio.Event()
@@ -65,6 +88,7 @@ class Subscription:
                 while not self._buffer:
                     await self._wait()
         self._current = [self._buffer.popleft() for _ in range(min(count_max, len(self._buffer)))]
+        self._taken_ms = self._client.clock.monotonic_ms()
         return self._current
 
     def acknowledge(self) -> None:
@@ -72,7 +96,7 @@ class Subscription:
         for _, one in self._current:
             self.latest[one.topic, one.partition] = self._unsent[one.topic, one.partition] = one
         self._unsent_count += len(self._current)
-        self._current = []
+        self._finish()
         if not self._buffer or 2 * self._unsent_count >= (self.options.max_unacknowledged or WINDOW_DEFAULT):
             self._must_write.set()
 
@@ -80,8 +104,14 @@ class Subscription:
         """Give up the current messages and the stream, so that they come again."""
         if self._stream is not None:
             self._stream.cancel()
-        self._stream, self._current = None, []
+        self._stream = None
+        self._finish()
         self._buffer.clear()
+
+    def _finish(self) -> None:
+        if self._current:
+            self._slowest_ms = max(self._slowest_ms, self._client.clock.monotonic_ms() - self._taken_ms)
+        self._current = []
 
     async def close(self) -> None:
         """Commit the acknowledgements and leave. The current messages stay unacknowledged."""
@@ -131,7 +161,7 @@ class Subscription:
         self._is_accepted, self._silent_ticks, self._failure_count = True, 0, 0
         self.latest |= {(one.topic, one.partition): one for one in response.positions}
         for part in response.partitions:
-            for record in part.records:
+            for record in records_of(part):
                 one = pb.Acknowledgement(
                     topic=part.topic, partition=part.partition, cursor=part.cursor, offset=record.offset
                 )
@@ -145,7 +175,11 @@ class Subscription:
     async def _write(self, call: Any) -> None:
         with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):  # the reader reports it
             self._unsent.clear()
-            await call.write(pb.SubscribeRequest(options=self.options, acknowledgements=self.latest.values()))
+            await call.write(
+                pb.SubscribeRequest(
+                    options=self.options, acknowledgements=self.latest.values(), slowest_ms=self._slowest_ms
+                )
+            )
             idle_ticks = 0
             while self._silent_ticks < SILENCE_TICKS:
                 self._must_write.clear()
@@ -163,7 +197,9 @@ class Subscription:
         is_closing, answers = self._is_closing, self._is_recalled and not self._current
         if not (is_due or is_closing or answers or self._unsent):
             return False
-        request = pb.SubscribeRequest(acknowledgements=self._unsent.values(), recalled=answers)
+        request = pb.SubscribeRequest(
+            acknowledgements=self._unsent.values(), recalled=answers, slowest_ms=self._slowest_ms
+        )
         self._unsent, self._unsent_count = {}, 0
         self._is_recalled &= not answers
         await call.write(request)
