@@ -16,7 +16,6 @@ from logcluster.broker.requests.admin import AdminRequests, ConfigValue
 from logcluster.broker.requests.admin.operation import ADMIN_SERVICE
 from logcluster.broker.requests.admin.requests import DELETIONS_MAX
 from logcluster.broker.requests.metadata import ReplicaRequests
-from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import caller_of
 from logcluster.runtime.fan_out import fan_out
@@ -106,5 +105,5 @@ def _entries(values: Iterable[ConfigValue]) -> list[pb.ConfigEntry]:
             has_cluster_default=entry.has_cluster_default,
         )
         for entry in values
-        if not (entry.is_default and entry.key in INERT_KEYS)
+        if entry.is_listed
     ]

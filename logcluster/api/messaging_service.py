@@ -7,8 +7,10 @@ from typing import Any
 from logcluster.api.deadlines import remaining_ms
 from logcluster.api.leases.service import RECEIPT_OUTCOMES, add_leases
 from logcluster.messaging.backend import Backend
+from logcluster.messaging.lag import Lag
 from logcluster.messaging.sending import Sending
 from logcluster.messaging.sending_batches import BatchSending
+from logcluster.messaging.topics import Topics
 from logcluster.messaging.transacting import Transacting
 from logcluster.messaging.working import Working
 from logcluster.rpc.callers import caller_of
@@ -26,12 +28,16 @@ class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
         batch_sending: BatchSending,
         working: Working,
         transacting: Transacting,
+        topics: Topics,
+        lag: Lag,
     ) -> None:
         self._backend = backend
         self._sending = sending
         self._batch_sending = batch_sending
         self._working = working
         self._transacting = transacting
+        self._topics = topics
+        self._lag = lag
 
     async def OpenProducer(self, request: pb.OpenProducerRequest, context: Any) -> pb.OpenProducerResponse:  # noqa: N802
         return await self._sending.open(caller_of(context), request)
@@ -56,3 +62,12 @@ class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
 
     async def Transact(self, request: pb.TransactRequest, context: Any) -> pb.TransactResponse:  # noqa: N802
         return await self._transacting.transact(caller_of(context), request, timeout_ms=remaining_ms(context))
+
+    async def CreateTopic(self, request: pb.CreateTopicRequest, context: Any) -> pb.TopicInfo:  # noqa: N802
+        return await self._topics.create(caller_of(context), request, timeout_ms=remaining_ms(context))
+
+    async def DescribeTopic(self, request: pb.DescribeTopicRequest, context: Any) -> pb.TopicInfo:  # noqa: N802
+        return await self._topics.describe(caller_of(context), request)
+
+    async def DescribeLag(self, request: pb.DescribeLagRequest, context: Any) -> pb.DescribeLagResponse:  # noqa: N802
+        return await self._lag.describe(caller_of(context), request, timeout_ms=remaining_ms(context))

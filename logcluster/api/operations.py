@@ -84,6 +84,9 @@ _BY_SERVICE: Final[Mapping[str, Mapping[str, Operation]]] = {
         "Receive": Operation.CONNECT,
         "Settle": Operation.CONNECT,
         "Transact": Operation.CONNECT,
+        "CreateTopic": Operation.CONNECT,
+        "DescribeTopic": Operation.CONNECT,
+        "DescribeLag": Operation.CONNECT,
     },
     "logcluster.v1.ScheduleService": {
         "FindScheduleCoordinators": Operation.DESCRIBE_TOPIC,

@@ -5,9 +5,11 @@ from __future__ import annotations
 from logcluster.api.messaging_service import MessagingServicer
 from logcluster.api.subscribe_stream import SERVICE, subscribe_handler
 from logcluster.messaging.backend import Backend
+from logcluster.messaging.lag import Lag
 from logcluster.messaging.scheduling import Scheduling
 from logcluster.messaging.sending import Sending
 from logcluster.messaging.sending_batches import BatchSending
+from logcluster.messaging.topics import Topics
 from logcluster.messaging.transacting import Transacting
 from logcluster.messaging.unpacking import Unpacking
 from logcluster.messaging.working import Working
@@ -57,6 +59,7 @@ class Messaging(Component):
             unpacking=Unpacking(self.backend, scheduling=scheduling, leases=leases),
         )
         self._working = Working(self.backend, leases)
+        self._topics = Topics(self.backend, context.admin)
         self._transacting = Transacting(
             self.backend,
             topic=context.components.require(Transactions).topic,
@@ -71,6 +74,8 @@ class Messaging(Component):
             batch_sending=self._batch_sending,
             working=self._working,
             transacting=self._transacting,
+            topics=self._topics,
+            lag=Lag(self.backend),
         )
         subscribe = subscribe_handler(self.backend, None if server.grpc is None else server.grpc.streams)
         with replacing_handlers(server.transport, SERVICE, {"Subscribe": subscribe}):

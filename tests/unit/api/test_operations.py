@@ -48,8 +48,10 @@ from logcluster.broker.requests.schedules import ScheduleRequests
 from logcluster.broker.requests.transactions import PreparedRequests, TransactionRequests
 from logcluster.core.metadata.image import EMPTY
 from logcluster.messaging.backend import Backend
+from logcluster.messaging.lag import Lag
 from logcluster.messaging.sending import Sending
 from logcluster.messaging.sending_batches import BatchSending
+from logcluster.messaging.topics import Topics
 from logcluster.messaging.transacting import Transacting
 from logcluster.messaging.working import Working
 from logcluster.model.caller import Caller
@@ -157,6 +159,8 @@ def servicers(access: Access) -> dict[str, Any]:
             batch_sending=BatchSending(backend, ids=beyond, quotas=beyond, unpacking=beyond),
             working=Working(backend, beyond),
             transacting=Transacting(backend, topic=beyond, leases=beyond, timeout_ms_max=beyond),
+            topics=Topics(backend, beyond),
+            lag=Lag(backend),
         ),
         "DataService": DataServicer(
             produce=ProduceHandler(beyond, image=lambda: EMPTY, clock=SystemClock(), **common),

@@ -43,6 +43,7 @@ from logcluster.core.controller.user_shares import UNLIMITED, UserShare
 from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.group_config import DEAD_LETTER_AUTHOR_KEY, DEAD_LETTER_TOPIC_KEY, HIDDEN_KEYS, keys_of
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.metadata.inert_configs import INERT_KEYS
 from logcluster.core.metadata.topic_config import STORED_KEYS
 from logcluster.core.metadata.topic_defaults import NO_DEFAULTS
 from logcluster.model.caller import NODE_USER, Caller
@@ -76,6 +77,11 @@ class ConfigValue(NamedTuple):
     description: str
     has_cluster_default: bool = False
     """Whether `default` is a cluster-wide default instead of the built-in one."""
+
+    @property
+    def is_listed(self) -> bool:
+        """A setting that has no effect here is shown only if it was set."""
+        return not (self.is_default and self.key in INERT_KEYS)
 
 
 class RecordDeletion(Protocol):
