@@ -14,7 +14,7 @@ from logcluster.wire.gen.logcluster.internal.v1.messaging_subscribe_pb2 import S
 from logcluster.wire.gen.logcluster.v1 import groups_pb2, messaging_pb2 as pb
 
 VERSION: Final = 1
-CURSOR_BYTES_MAX: Final = 512
+CURSOR_BYTES_MAX: Final = 1_024
 _TOPIC_ID_BYTES: Final = 16
 _HINT: Final = "acknowledge a record with the topic, partition and cursor that it arrived with"
 
@@ -30,6 +30,7 @@ class Cursor(NamedTuple):
     leader_epoch: int | None
     end_offset: int
     pass_id: str
+    subscriber_id: str = ""
 
     def encode(self) -> bytes:
         return SubscriptionCursor(version=VERSION, **self._asdict()).SerializeToString()
@@ -78,4 +79,5 @@ def cursor_of(acknowledgement: pb.Acknowledgement) -> Cursor:
         found.leader_epoch if found.HasField("leader_epoch") else None,
         found.end_offset,
         found.pass_id,
+        found.subscriber_id,
     )

@@ -58,7 +58,7 @@ class Writes:
         self.loss: LogClusterError | None = None
         self._backend, self._leases, self._caller, self._token = backend, leases, caller, token
         self._outputs: list[tuple[TopicImage, dict[int, list[Batch]]]] = []
-        self._commits: dict[tuple[str, str, int], list[groups_pb2.OffsetCommit]] = {}
+        self._commits: dict[tuple[str, str, int, str], list[groups_pb2.OffsetCommit]] = {}
         self._receipts: dict[tuple[str, str], dict[str, None]] = {}
         self._appenders: list[Appender] = []
 
@@ -126,9 +126,9 @@ class Writes:
             _, topic, first = ends[0]
             self._check_input(first.group, topic)
             # The last offset replaces the first, which proves that no other transaction has had some of the inputs.
-            self._commits.setdefault((first.group, first.member_id, first.member_epoch), []).extend(
-                cursor.offset_commit(topic, offset) for offset, _, cursor in dict.fromkeys(ends)
-            )
+            self._commits.setdefault(
+                (first.group, first.member_id, first.member_epoch, first.subscriber_id), []
+            ).extend(cursor.offset_commit(topic, offset) for offset, _, cursor in dict.fromkeys(ends))
             yield 4 * RECORD_COST
 
     async def _prepare_output(self, name: str, records: Sequence[pb.OutgoingRecord]) -> None:
@@ -171,7 +171,13 @@ class Writes:
             raise self.obstacle or errors.RequestTimedOut()
 
     async def _commit(
-        self, coordinators: Coordinators, group: str, member_id: str, epoch: int, offsets: list[groups_pb2.OffsetCommit]
+        self,
+        coordinators: Coordinators,
+        group: str,
+        member_id: str,
+        epoch: int,
+        subscriber_id: str,
+        offsets: list[groups_pb2.OffsetCommit],
     ) -> None:
         request = groups_pb2.CommitOffsetsRequest(
             group=group,
@@ -180,6 +186,7 @@ class Writes:
             offsets=offsets,
             allow_out_of_range=True,  # the cursors have shown that the records exist
             advance_only=True,
+            successor_instance_id=subscriber_id,
             transaction=transaction_to_message(self._token.transaction),
         )
         clock, backoff = self._backend.clock, Backoff(2, 50)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, Literal
 from logcluster.client.admin.lag import LagSample
 from logcluster.model.ids import TopicPartition
 from logcluster.model.printable import printable
-from logcluster.overview.group_names import count_text, member_name, partitions_text
+from logcluster.overview.group_names import count_text, member_name, name_in_event, name_of_member, partitions_text
 from logcluster.overview.lag_evidence import (
     DEPARTURES,
     Backlog,
@@ -34,7 +34,7 @@ STUCK_MS: Final = 45_000
 """More than the 30 s at which Kafka Streams commits by default."""
 BEHIND_MS: Final = 30_000
 _NAMES_LENGTH_MAX: Final = 120
-_MEMBER: Final = re.compile(r"(?<=member )\S*[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_MEMBER: Final = re.compile(r"(?<=member )\S*[0-9a-f]{8}(?:(?:-[0-9a-f]{4}){3})?-[0-9a-f]{12}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -131,7 +131,7 @@ def waiting_text(items: Sequence[Backlog]) -> str:
 
 def member_text(member: MemberFacts) -> str:
     """A member's short name and host."""
-    name = member_name(member.member_id, member.instance_id, member.client_id)
+    name = name_of_member(member)
     return printable(f"{name} on {member.client_host}" if member.client_host else name)
 
 
@@ -139,4 +139,4 @@ def event_reason(event: GroupEvent) -> str:
     """The reason of an event, with the short name of its member."""
     if not event.member_id:
         return printable(_MEMBER.sub(lambda found: member_name(found[0]), event.reason))
-    return printable(event.reason.replace(event.member_id, member_name(event.member_id, event.instance_id)))
+    return printable(event.reason.replace(event.member_id, name_in_event(event)))

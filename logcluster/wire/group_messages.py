@@ -152,6 +152,7 @@ def commit_from_message(message: pb.CommitOffsetsRequest) -> CommitOffsets:
         ),
         allow_out_of_range=message.allow_out_of_range,
         advance_only=message.advance_only,
+        successor_instance_id=message.successor_instance_id,
         reason="" if message.member_id or transaction is not None else OUTSIDE_REASON,
         sequence=message.sequence,
         transaction=transaction,
@@ -177,6 +178,7 @@ def commit_to_request(request: CommitOffsets) -> pb.CommitOffsetsRequest:
         ],
         allow_out_of_range=request.allow_out_of_range,
         advance_only=request.advance_only,
+        successor_instance_id=request.successor_instance_id,
         sequence=request.sequence,
     )
 
@@ -355,6 +357,7 @@ def events_to_message(events: GroupEvents) -> pb.ListGroupEventsResponse:
                 member_id=event.member_id,
                 instance_id=event.instance_id,
                 client_host=event.client_host,
+                process=event.process,
                 partition_counts=dict(event.partition_counts),
                 moved=event.moved,
             )

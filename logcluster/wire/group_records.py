@@ -441,6 +441,7 @@ def _event(value: EventValue) -> pb.EventValue:
         client_host=value.client_host,
         partition_counts=dict(value.partition_counts),
         moved=value.moved,
+        process=value.process,
     )
 
 
@@ -456,4 +457,5 @@ def _event_value(message: pb.EventValue) -> EventValue:
         client_host=message.client_host,
         partition_counts=dict(message.partition_counts),
         moved=message.moved,
+        process=message.process,
     )

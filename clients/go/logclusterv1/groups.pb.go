@@ -780,9 +780,12 @@ type CommitOffsetsRequest struct {
 	Transaction *TransactionIdentity `protobuf:"bytes,7,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	// If set, an offset below the committed one is ignored. In a transaction, a lower or equal offset
 	// fails with OffsetOutOfRange, so that no record is processed twice.
-	AdvanceOnly   bool `protobuf:"varint,8,opt,name=advance_only,json=advanceOnly,proto3" json:"advance_only,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AdvanceOnly bool `protobuf:"varint,8,opt,name=advance_only,json=advanceOnly,proto3" json:"advance_only,omitempty"`
+	// Only in a transaction with `advance_only`. If `member_id` is unknown, the member with this
+	// instance ID commits instead, provided that no offset changes the committed metadata.
+	SuccessorInstanceId string `protobuf:"bytes,9,opt,name=successor_instance_id,json=successorInstanceId,proto3" json:"successor_instance_id,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *CommitOffsetsRequest) Reset() {
@@ -869,6 +872,13 @@ func (x *CommitOffsetsRequest) GetAdvanceOnly() bool {
 		return x.AdvanceOnly
 	}
 	return false
+}
+
+func (x *CommitOffsetsRequest) GetSuccessorInstanceId() string {
+	if x != nil {
+		return x.SuccessorInstanceId
+	}
+	return ""
 }
 
 type OffsetCommit struct {
@@ -2264,8 +2274,10 @@ type GroupEvent struct {
 	// partitions that changed owner.
 	PartitionCounts map[string]int32 `protobuf:"bytes,9,rep,name=partition_counts,json=partitionCounts,proto3" json:"partition_counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	Moved           int32            `protobuf:"varint,10,opt,name=moved,proto3" json:"moved,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// See HeartbeatRequest.
+	Process       string `protobuf:"bytes,11,opt,name=process,proto3" json:"process,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GroupEvent) Reset() {
@@ -2368,6 +2380,13 @@ func (x *GroupEvent) GetMoved() int32 {
 	return 0
 }
 
+func (x *GroupEvent) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
+}
+
 var File_logcluster_v1_groups_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_groups_proto_rawDesc = "" +
@@ -2437,7 +2456,7 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\tmember_id\x18\x02 \x01(\tR\bmemberId\"p\n" +
 	"\x17WatchMembershipResponse\x12#\n" +
 	"\rheartbeat_now\x18\x01 \x01(\bR\fheartbeatNow\x120\n" +
-	"\x05ended\x18\x02 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05ended\"\xd5\x02\n" +
+	"\x05ended\x18\x02 \x01(\v2\x1a.logcluster.v1.ErrorDetailR\x05ended\"\x89\x03\n" +
 	"\x14CommitOffsetsRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\tR\bmemberId\x12!\n" +
@@ -2446,7 +2465,8 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\x12allow_out_of_range\x18\x05 \x01(\bR\x0fallowOutOfRange\x12\x1a\n" +
 	"\bsequence\x18\x06 \x01(\x03R\bsequence\x12D\n" +
 	"\vtransaction\x18\a \x01(\v2\".logcluster.v1.TransactionIdentityR\vtransaction\x12!\n" +
-	"\fadvance_only\x18\b \x01(\bR\vadvanceOnly\"\xca\x01\n" +
+	"\fadvance_only\x18\b \x01(\bR\vadvanceOnly\x122\n" +
+	"\x15successor_instance_id\x18\t \x01(\tR\x13successorInstanceId\"\xca\x01\n" +
 	"\fOffsetCommit\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x19\n" +
 	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12\x1c\n" +
@@ -2556,7 +2576,7 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"\x0eafter_sequence\x18\x02 \x01(\x03R\rafterSequence\x12\x1b\n" +
 	"\tcount_max\x18\x03 \x01(\x05R\bcountMax\"L\n" +
 	"\x17ListGroupEventsResponse\x121\n" +
-	"\x06events\x18\x01 \x03(\v2\x19.logcluster.v1.GroupEventR\x06events\"\xa2\x03\n" +
+	"\x06events\x18\x01 \x03(\v2\x19.logcluster.v1.GroupEventR\x06events\"\xbc\x03\n" +
 	"\n" +
 	"GroupEvent\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x03R\bsequence\x12\x17\n" +
@@ -2572,7 +2592,8 @@ const file_logcluster_v1_groups_proto_rawDesc = "" +
 	"clientHost\x12Y\n" +
 	"\x10partition_counts\x18\t \x03(\v2..logcluster.v1.GroupEvent.PartitionCountsEntryR\x0fpartitionCounts\x12\x14\n" +
 	"\x05moved\x18\n" +
-	" \x01(\x05R\x05moved\x1aB\n" +
+	" \x01(\x05R\x05moved\x12\x18\n" +
+	"\aprocess\x18\v \x01(\tR\aprocess\x1aB\n" +
 	"\x14PartitionCountsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x012\xa5\a\n" +

@@ -30,6 +30,7 @@ from logcluster.cli.admin.group_text import (
     lag_row,
     listing_row,
     member_row,
+    owner_names,
     total_json,
     total_line,
 )
@@ -124,14 +125,16 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
         behind = {(lag.topic, lag.partition) for lag in lags if lag.records and not settings.is_json}
         note_problems(await problem_rows(settings, client, behind))
     total = total_lag(lags)
+    owned = list(zip(lags, owner_names(facts, lags), strict=True))
     if settings.is_json:
         offsets = {(offset.topic, offset.partition): offset for offset in facts.offsets}
         rows = []
-        for lag in lags:
+        for lag, owner in owned:
             offset = offsets.get((lag.topic, lag.partition))
             rows.append(
                 lag_json(lag)
                 | {
+                    "member": owner,
                     "leader_epoch": offset.leader_epoch if offset is not None else None,
                     "metadata": offset.metadata if offset is not None else None,
                     "commit_time_ms": offset.commit_time_ms if offset is not None else None,
@@ -146,7 +149,7 @@ async def describe(settings: Settings, group: GroupArgument) -> None:
         echo("no members")
     echo()
     if lags:
-        print_table(OFFSET_COLUMNS, [lag_row(lag) for lag in lags])
+        print_table(OFFSET_COLUMNS, [lag_row(lag) | {"member": owner} for lag, owner in owned])
         echo("", total_line(total))
     else:
         echo("no committed offsets")

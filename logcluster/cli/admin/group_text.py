@@ -14,6 +14,8 @@ from logcluster.client.admin.lag import LagReport, LagTotal, LagTrend, Partition
 from logcluster.overview.group_names import (
     count_text as count_text,  # noqa: PLC0414 - other commands import it here
     member_name,
+    name_in_event,
+    name_of_member,
     partitions_text,
 )
 from logcluster.overview.text import span_text
@@ -78,9 +80,11 @@ def group_json(facts: GroupFacts) -> dict[str, object]:
 def member_json(member: MemberFacts) -> dict[str, object]:
     """One member, with all that is known."""
     return {
+        "name": name_of_member(member),
         "member_id": member.member_id,
         "instance_id": member.instance_id,
         "client_id": member.client_id,
+        "process": member.process or None,
         "host": member.client_host,
         "rack": member.rack_id or None,
         "member_epoch": member.member_epoch,
@@ -132,7 +136,7 @@ def member_row(member: MemberFacts, *, now_ms: int) -> dict[str, object]:
     if member.protocol_assignment:
         partitions = f"custom assignment ({len(member.protocol_assignment):,} bytes)"
     return {
-        "member": member_name(member.member_id, member.instance_id, member.client_id),
+        "member": name_of_member(member),
         "host": member.client_host or "-",
         "state": member.state,
         "epoch": member.member_epoch,
@@ -191,7 +195,6 @@ def lag_row(lag: PartitionLag, trend: LagTrend | None = None) -> dict[str, objec
         "end_offset": lag.end_offset,
         "lag": lag.records,
         "lag_time": f"{behind}, records deleted" if lag.is_behind_log_start else behind,
-        "member": None if lag.member_id is None else member_name(lag.member_id),
     }
     if trend is not None:
         row |= {
@@ -201,6 +204,12 @@ def lag_row(lag: PartitionLag, trend: LagTrend | None = None) -> dict[str, objec
             "catch_up": clear_text(trend),
         }
     return row
+
+
+def owner_names(facts: GroupFacts, lags: Iterable[PartitionLag]) -> list[str | None]:
+    """The name of each partition's member, which may have joined after the group was described."""
+    names = {member.member_id: name_of_member(member) for member in facts.members}
+    return [lag.member_id and (names.get(lag.member_id) or member_name(lag.member_id)) for lag in lags]
 
 
 def clear_text(trend: LagTrend) -> str:
@@ -273,6 +282,7 @@ def event_json(event: GroupEvent) -> dict[str, object]:
         "reason": event.reason,
         "member_id": event.member_id,
         "instance_id": event.instance_id,
+        "process": event.process or None,
         "host": event.client_host,
         "partition_counts": dict(event.partition_counts),
         "moved": event.moved,
@@ -283,7 +293,7 @@ def event_line(event: GroupEvent) -> str:
     """Format an event as one line, with its time, kind, member, reason and partition counts."""
     parts = [f"{event.sequence:>5}  {time_text(event.time_ms)}  epoch {event.group_epoch:<4}  {event.kind:<14}"]
     if event.member_id:
-        who = member_name(event.member_id, event.instance_id)
+        who = name_in_event(event)
         parts.append(f"{who} at {event.client_host}" if event.client_host else who)
     parts.append(event.reason)
     if event.partition_counts:

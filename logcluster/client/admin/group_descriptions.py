@@ -106,6 +106,8 @@ class MemberFacts:
     """The join metadata of a classic member, if it is not a consumer subscription."""
     protocol_assignment: bytes = b""
     """The assignment of a classic member, if it is not a consumer assignment."""
+    process: str = ""
+    """The process of a member that uses the Go, TypeScript or Java library, as `HOST:PID`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -164,6 +166,8 @@ class GroupEvent:
     """For a rebalance, the number of target partitions of each member."""
     moved: int
     """For a rebalance, the number of partitions that move to another member."""
+    process: str = ""
+    """The process of the member, as in `MemberFacts`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -252,6 +256,7 @@ def _member_facts(member: groups_pb2.MemberDescription) -> MemberFacts:
         is_lost=member.is_lost,
         protocol_metadata=member.protocol_metadata,
         protocol_assignment=member.protocol_assignment,
+        process=member.process,
     )
 
 
@@ -299,6 +304,7 @@ def group_event(event: groups_pb2.GroupEvent) -> GroupEvent:
         member_id=event.member_id or None,
         instance_id=event.instance_id or None,
         client_host=event.client_host or None,
+        process=event.process,
         partition_counts=dict(event.partition_counts),
         moved=event.moved,
     )

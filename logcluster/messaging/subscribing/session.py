@@ -90,6 +90,7 @@ class Session:
             track.leader_epoch,
             track.position,
             track.pass_id,
+            self.options.subscriber_id if self.group else "",
         )
 
     def charge(self, size_bytes: int) -> None:

@@ -7,6 +7,8 @@ import asyncio
 from support.sim.subscriptions import drain, error_of, received, span, with_scene
 
 from logcluster.model import errors
+from logcluster.model.internal_topics import GROUP_TOPIC
+from logcluster.overview.group_names import name_in_event, name_of_member
 from logcluster.sim.workload.messaging.client import Transactor
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 
@@ -108,3 +110,37 @@ async def test_a_busy_stream_without_a_membership_closes_without_joining(scene):
     call = await scene.raw(group="g")
     await call.write(pb.SubscribeRequest(slowest_ms=-1))
     assert isinstance(await error_of(call), errors.InvalidRequest)
+
+
+@with_scene(formats=["encoded"])
+async def test_a_transaction_outlasts_a_reconnection_but_not_a_reset_or_another_member(scene):
+    async def transact(*inputs):
+        return await Transactor(await scene.client()).transact({}, acknowledgements=inputs)
+
+    await scene.write(4)
+    old = await received(await scene.raw(group="g", subscriber_id="s"))
+    call = await scene.raw(group="g", subscriber_id="s", is_busy=True)
+    new = await received(call)
+    assert await transact(*old[:2])
+    assert not await transact(new[1]) and not await transact(*old[1:3])
+    assert await scene.committed() == [2]
+    for subscriber_id, resets in (("other", False), ("s", True)):
+        await call.done_writing()
+        assert await error_of(call) is None
+        if resets:
+            await scene.admin.groups.reset("g", to="earliest")
+        await received(call := await scene.raw(group="g", subscriber_id=subscriber_id))
+        assert not await transact(old[3])
+    assert await scene.committed() == [0]
+
+
+@with_scene(brokers=3, formats=["encoded"])
+async def test_a_member_is_named_by_its_process_also_after_its_coordinator_has_changed(scene):
+    await (await scene.subscribe(group="other")).close()
+    coordinator = scene.leader(GROUP_TOPIC)
+    await received(await scene.raw(via=(coordinator + 1) % 3, group="g", subscriber_id="s", process="web-1:7"))
+    await scene.nodes[coordinator].stop()
+    (member,) = await members(scene)
+    (joined,) = [event for event in await scene.admin.groups.events("g") if event.kind == "joined"]
+    assert name_in_event(joined) == f"web-1:7/{member.member_id[-12:-4]}"
+    assert name_of_member(member) == f"{member.client_id}@{name_in_event(joined)}".lstrip("@")

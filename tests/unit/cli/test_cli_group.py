@@ -224,8 +224,8 @@ def test_description_says_what_members_have_do_and_wait_for(groups: FakeGroups) 
     member = next(line for line in lines if line.startswith("worker/6f1c2a7e"))
     for part in ("10.0.0.7", "waiting", "orders:0-1,3", "orders:2", "1.5 s", "for 3m 20s"):
         assert part in member
-    assert ["orders", "0", "40", "100", "60", "1m", "15s", "6f1c2a7e"] in rows(shown.stdout)
-    assert ["orders", "1", "-", "5", "-", "-", "6f1c2a7e"] in rows(shown.stdout)
+    assert ["orders", "0", "40", "100", "60", "1m", "15s", "worker/6f1c2a7e"] in rows(shown.stdout)
+    assert ["orders", "1", "-", "5", "-", "-", "worker/6f1c2a7e"] in rows(shown.stdout)
     assert "60 records behind; oldest unread 1m 15s old; 1 partition unknown" in shown.stdout
 
 
@@ -281,6 +281,28 @@ def test_members_of_classic_groups_go_by_the_client_in_their_id() -> None:
     assert member_name(f"shop-1-{MEMBER_ID}", "till", "shop-1") == "till/6f1c2a7e"
     assert member_name(MEMBER_ID) == "6f1c2a7e"
     assert member_name("shop-1-of-two") == "shop-1-o"
+
+
+def test_members_of_libraries_go_by_their_client_and_process(groups: FakeGroups) -> None:
+    members = [
+        replace(
+            MEMBER, member_id=f"subscribe-01a2b3c4d5e6-{unique}", instance_id="R4ND0M", client_id="go", process=name
+        )
+        for unique, name in (("aaaaaaaa0000", "web-1:7"), ("bbbbbbbb0000", "web-1:7"), ("cccccccc0000", "\x1b[2J[b]"))
+    ]
+    lags = [replace(lag(), partition=index, member_id=one.member_id) for index, one in enumerate(members)]
+    groups.answers |= {"describe": [[replace(FACTS, members=tuple(members))]] * 2, "lag": [lags] * 2}
+
+    shown = run("describe", "billing").stdout
+    document = json.loads(run("describe", "billing", "-o", "json").stdout)
+
+    names = ["go@web-1:7/aaaaaaaa", "go@web-1:7/bbbbbbbb"]
+    assert [shown.count(name) for name in (*names, "[b]/cccccccc")] == [2, 2, 2]
+    assert "\x1b" not in shown
+    assert (
+        [one["name"] for one in document["members"]][:2] == [one["member"] for one in document["offsets"]][:2] == names
+    )
+    assert document["members"][0]["process"] == "web-1:7"
 
 
 def test_what_members_of_other_protocols_have_is_shown_by_its_size(groups: FakeGroups) -> None:

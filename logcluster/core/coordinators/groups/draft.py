@@ -20,6 +20,7 @@ from logcluster.core.coordinators.groups.records import (
     GroupStateRecord,
     GroupValue,
     MemberRecord,
+    MemberValue,
     OffsetRecord,
     PendingOffsetRecord,
     TargetRecord,
@@ -108,6 +109,7 @@ class Draft:
                 member_id=member_id,
                 instance_id="" if member is None or member.instance_id is None else member.instance_id,
                 client_host="" if member is None else member.client_host,
+                process=member.process if isinstance(member, MemberValue) else "",
                 partition_counts={} if partition_counts is None else partition_counts,
                 moved=moved,
             )

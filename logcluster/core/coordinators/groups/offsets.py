@@ -86,6 +86,7 @@ def commit(group: Group, request: CommitOffsets, context: Context) -> Result[Gro
         InvalidRequest: a member epoch without a member id.
         InvalidGroupId: the group would be a new one and cannot be called so.
     """
+    request = _for_successor(group, request, context.topics)
     current = _committer(group, request, context.topics)
     _check_order(group, request)
     if request.transaction is not None:
@@ -116,6 +117,27 @@ def commit(group: Group, request: CommitOffsets, context: Context) -> Result[Gro
     if request.reason:
         draft.event("reset", f"{request.reason} ({len(records)} partitions)", member_id=request.member_id or "")
     return Result(records=draft.finish(), response=response, on_appended=noted if is_ordinary else None)
+
+
+def _for_successor(group: Group, request: CommitOffsets, topics: Topics) -> CommitOffsets:
+    """Let a subscriber that has reconnected commit what it read as its former member.
+
+    The member ID is not needed as a fence: `advance_only` refuses processed records, and a reset changes the metadata.
+    """
+    successor_id = group.instances.get(request.successor_instance_id)
+    is_checked = request.advance_only and request.transaction is not None
+    if (
+        not is_checked
+        or successor_id is None
+        or successor_id not in group.currents
+        or request.member_id in group.currents
+    ):
+        return request
+    for item in request.items:
+        committed = group.offsets.get(locate(item.topic, item.topic_id, item.partition, topics)[0])
+        if committed is None or committed.metadata != item.metadata:
+            return request
+    return replace(request, member_id=successor_id, member_epoch=group.currents[successor_id].member_epoch)
 
 
 def _committer(group: Group, request: CommitOffsets, topics: Topics) -> CurrentValue | None:

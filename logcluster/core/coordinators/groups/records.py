@@ -217,6 +217,7 @@ class EventValue:
     client_host: str = ""
     partition_counts: Mapping[str, int] = field(default_factory=dict)
     moved: int = 0
+    process: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

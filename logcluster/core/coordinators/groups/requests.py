@@ -151,6 +151,8 @@ class CommitOffsets:
     """Accept negative offsets, with which Kafka clients reset their position."""
     advance_only: bool = False
     """Ignore offsets below the committed ones. In a transaction, refuse them, and equal ones too."""
+    successor_instance_id: str = ""
+    """See CommitOffsetsRequest in groups.proto."""
     reason: str = ""
     """For the event log, when this is a reset by an operator; empty for an ordinary commit."""
     sequence: int = 0

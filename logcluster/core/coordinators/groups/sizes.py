@@ -35,7 +35,8 @@ def size_of(value: object) -> int:
         case TargetValue():
             size = RECORD_BYTES + ITEM_BYTES * (len(value.partitions) + len(value.topic_names))
         case EventValue():
-            size = len(value.reason) + len(value.member_id) + ITEM_BYTES // 3 * len(value.partition_counts)
+            size = len(value.reason) + len(value.member_id) + _size_of_text(value.process)
+            size += ITEM_BYTES // 3 * len(value.partition_counts)
         case MemberValue():
             size = size_of_names(
                 (*value.topics, value.topic_regex or "", value.client_id, value.rack_id, value.process)

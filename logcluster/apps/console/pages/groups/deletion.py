@@ -14,7 +14,7 @@ from logcluster.apps.console.pages.groups.reset_forms import topics_of
 from logcluster.apps.console.routing import Routes
 from logcluster.client.admin.lag import total_lag
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview.group_names import member_name
+from logcluster.overview.group_names import name_of_member
 
 if TYPE_CHECKING:
     from logcluster.client.admin.group_descriptions import GroupFacts
@@ -35,7 +35,7 @@ async def delete_page(ctx: Context, group: str, refusal: Outcome[None] | None = 
         fingerprint=_fingerprint(progress.facts),
         refusal=None if refusal is None else refusal.error,
         is_denied=not ctx.is_read_only and not await ctx.may(AclOperation.DELETE, ResourceType.GROUP, group),
-        member_name=member_name,
+        member_name=name_of_member,
     )
 
 

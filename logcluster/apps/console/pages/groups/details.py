@@ -17,7 +17,7 @@ from logcluster.apps.console.routing import Routes
 from logcluster.client.admin.lag import total_lag
 from logcluster.model.errors import GroupIdNotFound
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview.group_names import member_name, partitions_text
+from logcluster.overview.group_names import name_of_member, partitions_text
 from logcluster.overview.lag_causes import RATE_WINDOW_MS, diagnose
 from logcluster.overview.lag_evidence import Place, join_times, measured, sample_of
 from logcluster.overview.lag_findings import Cause, event_reason
@@ -79,7 +79,7 @@ async def details(ctx: Context, group: str) -> Response:
         suspects={(place.topic, place.partition) for place in stuck},
         partitions=page_of(_sorted(progress.partitions, sort), ctx.query, sort=sort),
         members=page_of(facts.members, ctx.query, size=MEMBERS_PER_PAGE, parameter="members"),
-        names={one.member_id: member_name(one.member_id, one.instance_id, one.client_id) for one in facts.members},
+        names={one.member_id: name_of_member(one) for one in facts.members},
         joined=join_times(progress, events),
         events=page_of(events[::-1], ctx.query, size=EVENTS_PER_PAGE, parameter="events"),
         events_error=history.error,

@@ -23,7 +23,7 @@ from logcluster.apps.console.pages.messages.record import require_record
 from logcluster.apps.console.paging import page_of
 from logcluster.apps.console.routing import Routes
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview.group_names import member_name
+from logcluster.overview.group_names import name_of_member
 from logcluster.overview.lag_evidence import Place
 
 if TYPE_CHECKING:
@@ -148,6 +148,6 @@ def _render(
         changed=sum(change.before != change.after for change in changes),
         fresh=sum(change.before is None for change in changes),
         passed=sum(one.after - (one.log_start_offset or 0) for one in changes if one.before is None),
-        member_name=member_name,
+        member_name=name_of_member,
         **values,
     )

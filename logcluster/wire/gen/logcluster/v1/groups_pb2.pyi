@@ -379,6 +379,7 @@ class CommitOffsetsRequest(_message.Message):
     SEQUENCE_FIELD_NUMBER: _builtins.int
     TRANSACTION_FIELD_NUMBER: _builtins.int
     ADVANCE_ONLY_FIELD_NUMBER: _builtins.int
+    SUCCESSOR_INSTANCE_ID_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     member_id: _builtins.str
     """A tool or a consumer outside the group sends an empty ID and `member_epoch` -1. This is allowed
@@ -394,6 +395,10 @@ class CommitOffsetsRequest(_message.Message):
     advance_only: _builtins.bool
     """If set, an offset below the committed one is ignored. In a transaction, a lower or equal offset
     fails with OffsetOutOfRange, so that no record is processed twice.
+    """
+    successor_instance_id: _builtins.str
+    """Only in a transaction with `advance_only`. If `member_id` is unknown, the member with this
+    instance ID commits instead, provided that no offset changes the committed metadata.
     """
     @_builtins.property
     def offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetCommit]: ...
@@ -412,10 +417,11 @@ class CommitOffsetsRequest(_message.Message):
         sequence: _builtins.int = ...,
         transaction: _transactions_pb2.TransactionIdentity | None = ...,
         advance_only: _builtins.bool = ...,
+        successor_instance_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["advance_only", b"advance_only", "allow_out_of_range", b"allow_out_of_range", "group", b"group", "member_epoch", b"member_epoch", "member_id", b"member_id", "offsets", b"offsets", "sequence", b"sequence", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["advance_only", b"advance_only", "allow_out_of_range", b"allow_out_of_range", "group", b"group", "member_epoch", b"member_epoch", "member_id", b"member_id", "offsets", b"offsets", "sequence", b"sequence", "successor_instance_id", b"successor_instance_id", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1083,6 +1089,7 @@ class GroupEvent(_message.Message):
     CLIENT_HOST_FIELD_NUMBER: _builtins.int
     PARTITION_COUNTS_FIELD_NUMBER: _builtins.int
     MOVED_FIELD_NUMBER: _builtins.int
+    PROCESS_FIELD_NUMBER: _builtins.int
     sequence: _builtins.int
     """Increases by one with each event of the group."""
     time_ms: _builtins.int
@@ -1097,6 +1104,8 @@ class GroupEvent(_message.Message):
     instance_id: _builtins.str
     client_host: _builtins.str
     moved: _builtins.int
+    process: _builtins.str
+    """See HeartbeatRequest."""
     @_builtins.property
     def partition_counts(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """For a rebalance: the number of partitions assigned to each member. `moved` is the number of
@@ -1116,10 +1125,11 @@ class GroupEvent(_message.Message):
         client_host: _builtins.str = ...,
         partition_counts: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         moved: _builtins.int = ...,
+        process: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_host", b"client_host", "group_epoch", b"group_epoch", "instance_id", b"instance_id", "kind", b"kind", "member_id", b"member_id", "moved", b"moved", "partition_counts", b"partition_counts", "reason", b"reason", "sequence", b"sequence", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_host", b"client_host", "group_epoch", b"group_epoch", "instance_id", b"instance_id", "kind", b"kind", "member_id", b"member_id", "moved", b"moved", "partition_counts", b"partition_counts", "process", b"process", "reason", b"reason", "sequence", b"sequence", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -523,6 +523,7 @@ class EventValue(_message.Message):
     CLIENT_HOST_FIELD_NUMBER: _builtins.int
     PARTITION_COUNTS_FIELD_NUMBER: _builtins.int
     MOVED_FIELD_NUMBER: _builtins.int
+    PROCESS_FIELD_NUMBER: _builtins.int
     time_ms: _builtins.int
     kind: _builtins.str
     group_epoch: _builtins.int
@@ -531,6 +532,7 @@ class EventValue(_message.Message):
     instance_id: _builtins.str
     client_host: _builtins.str
     moved: _builtins.int
+    process: _builtins.str
     @_builtins.property
     def partition_counts(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]: ...
     def __init__(
@@ -545,10 +547,11 @@ class EventValue(_message.Message):
         client_host: _builtins.str = ...,
         partition_counts: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         moved: _builtins.int = ...,
+        process: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_host", b"client_host", "group_epoch", b"group_epoch", "instance_id", b"instance_id", "kind", b"kind", "member_id", b"member_id", "moved", b"moved", "partition_counts", b"partition_counts", "reason", b"reason", "time_ms", b"time_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_host", b"client_host", "group_epoch", b"group_epoch", "instance_id", b"instance_id", "kind", b"kind", "member_id", b"member_id", "moved", b"moved", "partition_counts", b"partition_counts", "process", b"process", "reason", b"reason", "time_ms", b"time_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n0logcluster/internal/v1/messaging_subscribe.proto\x12\x16logcluster.internal.v1\"\xd3\x01\n\x12SubscriptionCursor\x12\x0f\n\x07version\x18\x01 \x01(\x05\x12\r\n\x05group\x18\x02 \x01(\t\x12\x11\n\tmember_id\x18\x03 \x01(\t\x12\x14\n\x0cmember_epoch\x18\x04 \x01(\x05\x12\x10\n\x08topic_id\x18\x05 \x01(\x0c\x12\x11\n\tpartition\x18\x06 \x01(\x05\x12\x19\n\x0cleader_epoch\x18\x07 \x01(\x05H\x00\x88\x01\x01\x12\x12\n\nend_offset\x18\x08 \x01(\x03\x12\x0f\n\x07pass_id\x18\t \x01(\tB\x0f\n\r_leader_epochb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n0logcluster/internal/v1/messaging_subscribe.proto\x12\x16logcluster.internal.v1\"\xea\x01\n\x12SubscriptionCursor\x12\x0f\n\x07version\x18\x01 \x01(\x05\x12\r\n\x05group\x18\x02 \x01(\t\x12\x11\n\tmember_id\x18\x03 \x01(\t\x12\x14\n\x0cmember_epoch\x18\x04 \x01(\x05\x12\x10\n\x08topic_id\x18\x05 \x01(\x0c\x12\x11\n\tpartition\x18\x06 \x01(\x05\x12\x19\n\x0cleader_epoch\x18\x07 \x01(\x05H\x00\x88\x01\x01\x12\x12\n\nend_offset\x18\x08 \x01(\x03\x12\x0f\n\x07pass_id\x18\t \x01(\t\x12\x15\n\rsubscriber_id\x18\n \x01(\tB\x0f\n\r_leader_epochb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,5 +22,5 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.mess
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SUBSCRIPTIONCURSOR']._serialized_start=77
-  _globals['_SUBSCRIPTIONCURSOR']._serialized_end=288
+  _globals['_SUBSCRIPTIONCURSOR']._serialized_end=311
 # @@protoc_insertion_point(module_scope)

@@ -31,6 +31,7 @@ class SubscriptionCursor(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     END_OFFSET_FIELD_NUMBER: _builtins.int
     PASS_ID_FIELD_NUMBER: _builtins.int
+    SUBSCRIBER_ID_FIELD_NUMBER: _builtins.int
     version: _builtins.int
     group: _builtins.str
     """The membership under which the records were read. Empty without a group."""
@@ -44,6 +45,8 @@ class SubscriptionCursor(_message.Message):
     """The offset after the last record that was sent."""
     pass_id: _builtins.str
     """Identifies one forward pass over the partition. It is committed as the offset's metadata."""
+    subscriber_id: _builtins.str
+    """With a group. It identifies the member that has replaced `member_id`."""
     def __init__(
         self,
         *,
@@ -56,10 +59,11 @@ class SubscriptionCursor(_message.Message):
         leader_epoch: _builtins.int | None = ...,
         end_offset: _builtins.int = ...,
         pass_id: _builtins.str = ...,
+        subscriber_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "leader_epoch", b"leader_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "end_offset", b"end_offset", "group", b"group", "leader_epoch", b"leader_epoch", "member_epoch", b"member_epoch", "member_id", b"member_id", "partition", b"partition", "pass_id", b"pass_id", "topic_id", b"topic_id", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "end_offset", b"end_offset", "group", b"group", "leader_epoch", b"leader_epoch", "member_epoch", b"member_epoch", "member_id", b"member_id", "partition", b"partition", "pass_id", b"pass_id", "subscriber_id", b"subscriber_id", "topic_id", b"topic_id", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__leader_epoch: _TypeAlias = _typing.Literal["leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__leader_epoch: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch"]  # noqa: Y015
