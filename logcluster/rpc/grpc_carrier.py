@@ -15,6 +15,7 @@ import grpc
 
 from logcluster.model import limits
 from logcluster.model.ids import Endpoint
+from logcluster.rpc.grpc_backlog import GrpcBacklog
 from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.grpc_forwarder import LOOPBACK, GrpcForwarder
 from logcluster.rpc.grpc_intake import GrpcIntake, GrpcLinks
@@ -32,6 +33,9 @@ RECONNECT_BACKOFF_MS_MIN: Final = 100
 RECONNECT_BACKOFF_MS_MAX: Final = 1_000
 CONNECT_TIMEOUT_MS: Final = 1_000
 SECURE_CONNECT_TIMEOUT_MS: Final = 3_000
+PENDING_CALLS_MAX: Final = 2 * limits.CALLS_PER_CONNECTION_MAX
+"""Calls that wait for the event loop, at 16 KiB each. gRPC ends further ones with a bare CANCELLED, by default
+from 1,000 on, which a client cannot tell from a broken connection."""
 
 _COMMON_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
     ("grpc.max_send_message_length", limits.FRAME_SIZE_BYTES_MAX),
@@ -48,6 +52,10 @@ SERVER_OPTIONS: Final[tuple[tuple[str, Any], ...]] = (
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", 2 * limits.MIB),
     ("grpc.http2.max_frame_size", 256 * limits.KIB),
+    ("grpc.server.max_pending_requests", PENDING_CALLS_MAX),
+    ("grpc.server.max_pending_requests_hard_limit", PENDING_CALLS_MAX),
+    # Further calls of one connection wait in the client, and leave room for those of the others.
+    ("grpc.max_concurrent_streams", 3 * PENDING_CALLS_MAX // 4),
     ("grpc.keepalive_time_ms", 4 * KEEPALIVE_TIME_MS),
     ("grpc.http2.min_ping_interval_without_data_ms", KEEPALIVE_MIN_INTERVAL_MS),
     ("grpc.http2.min_recv_ping_interval_without_data_ms", KEEPALIVE_MIN_INTERVAL_MS),
@@ -235,13 +243,14 @@ def build_grpc_server(  # noqa: PLR0913 - everything that a port has
     """
     boundary = boundary or Boundary()
     callers = callers or GrpcCallers()
-    budget, links = budget or RequestBudget(), GrpcLinks()
+    budget, links, backlog = budget or RequestBudget(), GrpcLinks(), GrpcBacklog()
     is_mixed = plain_callers is not None and credentials is not None
     is_relayed = is_mixed or limits_unauthenticated
     shares = GrpcShares(links, connections_max=connections_max, calls_max=boundary.calls_max or calls_max)
     forwarder = partial(
         GrpcForwarder,
         links=links.by_port,
+        backlog=backlog,
         slots=shares,
         budget=budget,
         clock=clock,
@@ -253,8 +262,9 @@ def build_grpc_server(  # noqa: PLR0913 - everything that a port has
     outer = (links, callers, shares) if is_relayed else (links, callers)
     if is_relayed:
         connections_max *= 2  # `shares` decides, and gRPC notices a displaced connection only later
+    ours = GrpcInterceptor((*outer, GrpcIntake(budget, links), boundary, *interceptors))
     server = grpc.aio.server(
-        interceptors=(GrpcInterceptor((*outer, GrpcIntake(budget, links), boundary, *interceptors)),),
+        interceptors=(backlog, ours) if is_relayed else (ours,),
         options=(*SERVER_OPTIONS, ("grpc.max_allowed_incoming_connections", connections_max)),
         maximum_concurrent_rpcs=2 * calls_max,
     )

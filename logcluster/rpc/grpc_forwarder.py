@@ -14,6 +14,7 @@ from typing import Final, Protocol
 
 from logcluster.model.limits import UNAUTHENTICATED_REQUEST_BYTES_MAX
 from logcluster.rpc.first_bytes import FirstBytes
+from logcluster.rpc.grpc_backlog import GrpcBacklog
 from logcluster.rpc.lane.network import abort_later
 from logcluster.rpc.mixed_network import PlainCallers, address_of
 from logcluster.rpc.request_budget import RequestBudget
@@ -37,7 +38,13 @@ class Link:
     """
 
     def __init__(
-        self, address: str, transport: asyncio.WriteTransport, budget: RequestBudget, *, is_external: bool = False
+        self,
+        address: str,
+        transport: asyncio.WriteTransport,
+        budget: RequestBudget,
+        backlog: GrpcBacklog,
+        *,
+        is_external: bool = False,
     ) -> None:
         self.address = address
         self.is_external = is_external
@@ -45,7 +52,7 @@ class Link:
         self.sent_bytes = 0
         self.unauthenticated_calls: dict[asyncio.Timeout, None] = {}
         self._transport = transport
-        self._budget = budget
+        self._budget, self._backlog = budget, backlog
         self._call_count = 0
         self._size_bytes = 0
 
@@ -57,7 +64,16 @@ class Link:
         """The server drops the data of a call with the call."""
         self._call_count -= 1
         if not self._call_count:
+            self._backlog.when_empty(self._renew)
+
+    def _renew(self) -> None:
+        """The server holds nothing of a connection that has no call, neither an open nor a pending one."""
+        if not self._call_count:
             self.hold(0)
+
+    def closed(self) -> None:
+        self._backlog.forget(self._renew)
+        self.hold(0)
 
     def authenticated(self) -> None:
         """Stop counting."""
@@ -74,7 +90,7 @@ class Link:
         while not self.is_authenticated and self._size_bytes + size_bytes > UNAUTHENTICATED_REQUEST_BYTES_MAX:
             await clock.sleep_ms(IDENTIFY_PAUSE_MS)
             if not self._call_count:
-                self.hold(0)
+                self._backlog.when_empty(self._renew)
             elif not self.is_authenticated and self._size_bytes + size_bytes > UNAUTHENTICATED_REQUEST_BYTES_MAX:
                 for timer in self.unauthenticated_calls:
                     if not timer.expired():
@@ -112,6 +128,7 @@ class GrpcForwarder:
         links: dict[int, Link],
         slots: LinkSlots,
         budget: RequestBudget,
+        backlog: GrpcBacklog,
         clock: Clock,
         plain_callers: PlainCallers | None = None,
         is_external: bool = False,
@@ -120,7 +137,7 @@ class GrpcForwarder:
         self._ports = {False: plain_port, True: tls_port}
         self._plain_callers = plain_callers
         self._links, self._slots = links, slots
-        self._budget = budget
+        self._budget, self._backlog = budget, backlog
         self._clock = clock
         self._first_bytes = FirstBytes(self._forward)
         self._scope = TaskScope("grpc-forwarder")
@@ -163,7 +180,7 @@ class GrpcForwarder:
         with suppress(OSError):
             outer_reader, outer = await asyncio.open_connection(sock=accepted, limit=PART_SIZE_BYTES)
             inner: asyncio.StreamWriter | None = None
-            link = Link(address, outer.transport, self._budget, is_external=self._is_external)
+            link = Link(address, outer.transport, self._budget, self._backlog, is_external=self._is_external)
             try:
                 if not self._slots.admit(link):
                     return
@@ -198,7 +215,7 @@ class GrpcForwarder:
                     way.cancel()
         finally:
             del self._links[port]
-            link.hold(0)
+            link.closed()
 
     async def _pass_on(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, link: Link, *, is_output: bool

@@ -77,7 +77,9 @@ async def test_a_grpc_call_whose_relayed_connection_has_closed_counts_as_externa
     handler = callers.intercept("/service/method", grpc.unary_unary_rpc_method_handler(is_external))
     context = SimpleNamespace(auth_context=dict, peer=lambda: "ipv4:127.0.0.1:4711", invocation_metadata=tuple)
     assert not await handler.unary_unary(None, context)
-    forwarder = GrpcForwarder(plain_port=0, tls_port=0, links={}, slots=None, budget=RequestBudget(), clock=CLOCK)
+    forwarder = GrpcForwarder(
+        plain_port=0, tls_port=0, links={}, slots=None, budget=RequestBudget(), backlog=None, clock=CLOCK
+    )
     callers.is_internal = forwarder.is_internal
     assert await handler.unary_unary(None, context)
 

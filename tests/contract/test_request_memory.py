@@ -1,6 +1,8 @@
 """What a request may take of a server's memory, before and after authentication, on the lane and over gRPC."""
 
 import asyncio
+from contextlib import ExitStack
+from unittest.mock import AsyncMock, Mock
 
 import echo_pb2_grpc
 import grpc
@@ -11,10 +13,12 @@ from logcluster.core.rights.pools import Pool
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import ClusterAuthorizationFailed, Overloaded
 from logcluster.model.ids import Endpoint
-from logcluster.model.limits import KIB, MIB
+from logcluster.model.limits import CALLS_PER_CONNECTION_MAX, KIB, MIB
 from logcluster.rpc import grpc_intake, grpc_shares, request_budget
+from logcluster.rpc.grpc_backlog import CHECK_INTERVAL_S, GrpcBacklog
 from logcluster.rpc.grpc_callers import GrpcCallers
-from logcluster.rpc.grpc_carrier import build_grpc_server, grpc_channel
+from logcluster.rpc.grpc_carrier import CHANNEL_OPTIONS, build_grpc_server, grpc_channel
+from logcluster.rpc.grpc_forwarder import Link
 from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.rpc.lane import frames, server_connection
 from logcluster.rpc.lane.network import LaneOptions
@@ -333,3 +337,36 @@ async def test_one_user_cannot_take_all_running_grpc_calls(world):
     for call in calls:
         call.cancel()
     await until(lambda: shares._free_calls == 3)
+
+
+@only("grpc")
+async def test_a_burst_of_grpc_calls_waits_for_a_busy_broker_and_is_never_cancelled(world):
+    """A client would take a bare CANCELLED for a broken connection, and send all its calls again."""
+    server = build_grpc_server(clock=world.clock)
+    echo_pb2_grpc.add_EchoServiceServicer_to_server(world.servicer, server)
+    world.servers.append(server)
+    address = f"127.0.0.1:{await server.start('127.0.0.1', 0)}"
+    with ExitStack() as stack:
+        channels = [stack.enter_context(grpc.insecure_channel(address, CHANNEL_OPTIONS)) for _ in range(4)]
+        stubs = [echo_pb2_grpc.EchoServiceStub(channel) for channel in channels]
+        for stub in stubs:
+            await asyncio.to_thread(stub.Unary, EchoRequest())
+        # The event loop is blocked meanwhile, so the server takes none of these calls.
+        calls = [stub.Unary.future(EchoRequest(behaviour="wait")) for stub in stubs for _ in range(5_000 // len(stubs))]
+        await until(lambda: world.servicer.running + sum(call.done() for call in calls) == len(calls))
+        refused = [error_from_rpc(call.exception()) for call in calls if call.done()]
+        assert {(type(error), "calls_max" in error.facts) for error in refused} == {(Overloaded, True)}
+        assert world.servicer.running == CALLS_PER_CONNECTION_MAX
+
+
+async def test_the_bytes_of_an_unauthenticated_connection_count_while_its_calls_may_be_pending():
+    budget, backlog = RequestBudget(), GrpcBacklog()
+    link = Link("10.0.0.7", Mock(), budget, backlog)
+    link.call_began()
+    link.hold(KIB)
+    link.call_ended()
+    for _ in range(20):
+        await backlog.intercept_service(AsyncMock(), None)
+        await asyncio.sleep(CHECK_INTERVAL_S)
+    assert budget.unauthenticated.size_bytes == KIB
+    await until(lambda: not budget.unauthenticated.size_bytes)
