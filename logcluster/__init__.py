@@ -169,7 +169,7 @@ if TYPE_CHECKING:
     from logcluster.model.ids import Endpoint as Endpoint, TopicPartition as TopicPartition
     from logcluster.model.moves import MoveOrigin as MoveOrigin, PartitionMove as PartitionMove
     from logcluster.model.queue_names import QueueName as QueueName
-    from logcluster.model.queues import QueueStall as QueueStall
+    from logcluster.model.queues import LongDelivery as LongDelivery, QueueStall as QueueStall
     from logcluster.model.rights import (
         Acl as Acl,
         AclOperation as AclOperation,
@@ -287,6 +287,7 @@ _NAMES = {
     "QueueOptions": "logcluster.model.routing.entries",
     "QueuePartitionFacts": "logcluster.client.admin.queue_descriptions",
     "QueueSessionFacts": "logcluster.client.admin.queue_descriptions",
+    "LongDelivery": "logcluster.model.queues",
     "QueueStall": "logcluster.model.queues",
     "QueuedRecord": "logcluster.client.admin.queue_descriptions",
     "QuorumFacts": "logcluster.client.admin.descriptions",

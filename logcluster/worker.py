@@ -23,6 +23,7 @@ from logcluster.client.futures import lost_records
 from logcluster.client.handler_threads import is_handler_thread
 from logcluster.client.misuse import misuse
 from logcluster.client.producer import Producer
+from logcluster.client.queue.processing import TimeLimitExceeded
 from logcluster.model.errors import InvalidRequest
 from logcluster.runtime.threads import native_lock
 
@@ -45,10 +46,6 @@ _LOSS_CHECK_MS: Final = 250
 
 class JobExited(Exception):
     """The failure of a job that raised `SystemExit` or another exception that is not an `Exception`."""
-
-
-class TimeLimitExceeded(Exception):
-    """The failure of a job that ran longer than `--time-limit`."""
 
 
 class _Clients:

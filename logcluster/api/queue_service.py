@@ -84,13 +84,16 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             )
             for item in request.held
         )
-        connection = worker.open_session(request.topics, _ORDERS.get(request.order), held)
+        connection = worker.open_session(
+            request.topics, _ORDERS.get(request.order), held, has_time_limit=request.has_time_limit
+        )
         try:
             await worker.await_start(request.topics)
             while (state := await connection.next_state()) is not None:
                 yield pb.OpenQueueSessionResponse(
                     lock_duration_ms=state.lock_duration_ms,
                     is_paused=state.is_paused,
+                    time_limit_ms=state.time_limit_ms,
                     stalls=map(stall_to_message, worker.visible_stalls(request.topics, state.stalls)),
                     metadata_offset=state.metadata_offset,
                 )
@@ -200,8 +203,8 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             sessions=[
                 pb.QueueSessionDescription(
                     session_id=session.session_id,
-                    client_id=session.caller.client_id,
-                    host=session.caller.address,
+                    client_id=session.client_id,
+                    host=session.host,
                     in_flight_count=session.in_flight_count,
                     order=ORDER_NUMBERS[session.order],
                 )
@@ -220,6 +223,7 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             is_paused=item.is_paused,
             has_receivers=item.has_receivers,
             consumer_count=item.consumer_count,
+            long_delivery=None if item.long_delivery is None else pb.LongDelivery(**item.long_delivery._asdict()),
         )
         if item.error is not None:
             described.error.CopyFrom(error_detail(item.error))

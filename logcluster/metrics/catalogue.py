@@ -458,7 +458,12 @@ QUEUES: Final = (
         "group",
         "topic",
     ),
-    _gauge("logcluster_queue_workers", "Workers connected to the broker, and AMQP consumers.", "group", "topic"),
+    _gauge(
+        "logcluster_queue_workers",
+        "Workers and AMQP consumers. The highest value among the brokers is the queue's total.",
+        "group",
+        "topic",
+    ),
     _gauge(
         "logcluster_queue_has_receivers",
         "1 if a receiver without a session, such as an SQS client, has asked for records in the last minute.",

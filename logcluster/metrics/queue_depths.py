@@ -165,14 +165,12 @@ class QueueDepths:
                     offset = max(offset, replica.start_offset)
                     unread.append((depth, Unread((group, replica.topic_id_partition), replica, offset)))
         for group_queues in self._queues.all_awake():
-            for session in group_queues.sessions.by_id.values():
-                for topic in session.topics:
-                    depths.setdefault((group_queues.group, topic), QueueDepth()).workers += 1
             for queue in group_queues.queues.values():
                 if queue.pinned_bytes or queue.has_receivers:
                     depth = depths.setdefault((group_queues.group, queue.topic), QueueDepth())
                     depth.pinned_bytes += queue.pinned_bytes
                     depth.has_receivers |= queue.has_receivers
+        self._add_workers(depths)
         self._add_named(depths)
         for stall in self._queues.stalls():
             depths.setdefault((stall.group, stall.topic), QueueDepth()).stalled += stall.is_fault
@@ -182,6 +180,14 @@ class QueueDepths:
             if time_ms is not None:
                 depth.oldest_ms = time_ms if depth.oldest_ms is None else min(depth.oldest_ms, time_ms)
         self.depths = depths
+
+    def _add_workers(self, depths: dict[tuple[str, str], QueueDepth]) -> None:
+        for group_queues in self._queues.all_awake():
+            for session in group_queues.sessions.by_id.values():
+                for topic in session.topics:
+                    depths.setdefault((group_queues.group, topic), QueueDepth()).workers += 1
+        for worker in self._queues.reported_workers.current():
+            depths.setdefault((worker.group, worker.topic), QueueDepth()).workers += 1
 
     def _add_named(self, depths: dict[tuple[str, str], QueueDepth]) -> None:
         environment = self._queues.environment

@@ -50,6 +50,19 @@ class QueueStall(NamedTuple):
         return self.reason in FAULT_STALLS
 
 
+class LongDelivery(NamedTuple):
+    """A delivery that has lasted for at least 15 minutes, and that no time limit will end."""
+
+    offset: int
+    """The record's offset."""
+    held_ms: int
+    """How long the worker has held the record, in milliseconds."""
+    session_id: str
+    """The id of the worker. Empty if it has not named itself."""
+    client_id: str
+    """The client id of the worker, or the process of a Go, TypeScript or Java worker."""
+
+
 LeaseOutcome = Literal["done", "finished", "expired", "too-long", "invalid"]
 """The result for one receipt.
 

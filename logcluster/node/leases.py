@@ -6,6 +6,7 @@ from logcluster.api.leases.leader_service import LeaderLeaseServicer
 from logcluster.api.leases.service import LeaseServicer
 from logcluster.broker.leases.deduplication import Deduplication
 from logcluster.broker.leases.leader import LeaseLeader
+from logcluster.broker.leases.presence import WorkerPresence
 from logcluster.broker.leases.router import LeaseRouter
 from logcluster.broker.leases.workers import LeaseWorkers
 from logcluster.broker.peers import Peers
@@ -53,6 +54,9 @@ class LeasesComponent(Component):
         self.requests = LeaseRequests(
             self.leases,
             workers,
+            WorkerPresence(
+                self.leases, self._leader, clock=context.clock, scope=self._scope, pool=context.pools["queue_workers"]
+            ),
             image=context.image,
             access=context.access,
             quotas=context.quotas,

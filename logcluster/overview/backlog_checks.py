@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.model.errors import LogClusterError, QueueNotFound
 from logcluster.overview.cluster_checks import NOT_CHECKED, Check, count, names, passed, warned
+from logcluster.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 from logcluster.overview.refresh import CONCURRENT_REQUESTS
 from logcluster.overview.settings_checks import ask_settings, node_settings
 from logcluster.overview.text import span_text, stall_name
@@ -127,6 +128,10 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
     if unknown := [facts.title for facts in found if facts.state == "unknown"]:
         step = "run `logcluster queue describe QUEUE` for the cause"
         results.append(warned("queues-unknown", "", f"the state is unknown: {names(unknown)}", step))
+    for facts in found:
+        if texts := long_delivery_texts(facts):
+            more = f" (and jobs in {count(len(texts) - 1, 'other partition')})" if texts[1:] else ""
+            results.append(warned("queues-long-jobs", facts.group, texts[0] + more, long_delivery_hint(facts)))
     return results + [
         warned("queues-log-pinned", stall.group, f"in {stall.topic}-{stall.partition}, {stall.message}", stall.hint)
         for stall in stalls

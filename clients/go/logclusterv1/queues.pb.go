@@ -202,7 +202,7 @@ type OpenQueueSessionRequest struct {
 	// In each listed partition, the session keeps only these records; the rest return to the queue
 	// without counting as failures. Other partitions are not affected.
 	Held []*HeldRecords `protobuf:"bytes,5,rep,name=held,proto3" json:"held,omitempty"`
-	// The worker fails deliveries that take too long, so its long ones are not reported as stalls.
+	// The worker fails deliveries that take too long, so its long ones are not reported to operators.
 	HasTimeLimit  bool `protobuf:"varint,6,opt,name=has_time_limit,json=hasTimeLimit,proto3" json:"has_time_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -501,8 +501,8 @@ type QueueStall struct {
 	Group     string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Topic     string                 `protobuf:"bytes,2,opt,name=topic,proto3" json:"topic,omitempty"`
 	Partition int32                  `protobuf:"varint,3,opt,name=partition,proto3" json:"partition,omitempty"`
-	// "state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked",
-	// "in-flight-limit" or "long-delivery". More values may be added.
+	// "state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked" or
+	// "in-flight-limit". More values may be added.
 	Reason  string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	// Human-readable advice for an operator.
@@ -1469,7 +1469,9 @@ type QueuePartitionDescription struct {
 	// Of an AMQP queue: its consumers and other workers. All AMQP consumers share one session.
 	ConsumerCount *int32 `protobuf:"varint,15,opt,name=consumer_count,json=consumerCount,proto3,oneof" json:"consumer_count,omitempty"`
 	// Whether `queue.paused` stops deliveries.
-	IsPaused      bool `protobuf:"varint,16,opt,name=is_paused,json=isPaused,proto3" json:"is_paused,omitempty"`
+	IsPaused bool `protobuf:"varint,16,opt,name=is_paused,json=isPaused,proto3" json:"is_paused,omitempty"`
+	// The longest delivery, if it has lasted for 15 minutes and no time limit will end it.
+	LongDelivery  *LongDelivery `protobuf:"bytes,17,opt,name=long_delivery,json=longDelivery,proto3" json:"long_delivery,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1616,6 +1618,83 @@ func (x *QueuePartitionDescription) GetIsPaused() bool {
 	return false
 }
 
+func (x *QueuePartitionDescription) GetLongDelivery() *LongDelivery {
+	if x != nil {
+		return x.LongDelivery
+	}
+	return nil
+}
+
+type LongDelivery struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Offset int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	HeldMs int64                  `protobuf:"varint,2,opt,name=held_ms,json=heldMs,proto3" json:"held_ms,omitempty"`
+	// As in QueueSessionDescription.
+	SessionId     string `protobuf:"bytes,3,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	ClientId      string `protobuf:"bytes,4,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LongDelivery) Reset() {
+	*x = LongDelivery{}
+	mi := &file_logcluster_v1_queues_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LongDelivery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LongDelivery) ProtoMessage() {}
+
+func (x *LongDelivery) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_queues_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LongDelivery.ProtoReflect.Descriptor instead.
+func (*LongDelivery) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *LongDelivery) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *LongDelivery) GetHeldMs() int64 {
+	if x != nil {
+		return x.HeldMs
+	}
+	return 0
+}
+
+func (x *LongDelivery) GetSessionId() string {
+	if x != nil {
+		return x.SessionId
+	}
+	return ""
+}
+
+func (x *LongDelivery) GetClientId() string {
+	if x != nil {
+		return x.ClientId
+	}
+	return ""
+}
+
+// A worker. For one of MessagingService, `session_id` and `client_id` are its ID and its process.
 type QueueSessionDescription struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SessionId     string                 `protobuf:"bytes,1,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
@@ -1629,7 +1708,7 @@ type QueueSessionDescription struct {
 
 func (x *QueueSessionDescription) Reset() {
 	*x = QueueSessionDescription{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[18]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1641,7 +1720,7 @@ func (x *QueueSessionDescription) String() string {
 func (*QueueSessionDescription) ProtoMessage() {}
 
 func (x *QueueSessionDescription) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[18]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1654,7 +1733,7 @@ func (x *QueueSessionDescription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSessionDescription.ProtoReflect.Descriptor instead.
 func (*QueueSessionDescription) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{18}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *QueueSessionDescription) GetSessionId() string {
@@ -1705,7 +1784,7 @@ type PeekQueueRequest struct {
 
 func (x *PeekQueueRequest) Reset() {
 	*x = PeekQueueRequest{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[19]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1717,7 +1796,7 @@ func (x *PeekQueueRequest) String() string {
 func (*PeekQueueRequest) ProtoMessage() {}
 
 func (x *PeekQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[19]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1730,7 +1809,7 @@ func (x *PeekQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekQueueRequest.ProtoReflect.Descriptor instead.
 func (*PeekQueueRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{19}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PeekQueueRequest) GetGroup() string {
@@ -1779,7 +1858,7 @@ type PeekQueueResponse struct {
 
 func (x *PeekQueueResponse) Reset() {
 	*x = PeekQueueResponse{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[20]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1870,7 @@ func (x *PeekQueueResponse) String() string {
 func (*PeekQueueResponse) ProtoMessage() {}
 
 func (x *PeekQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[20]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1883,7 @@ func (x *PeekQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeekQueueResponse.ProtoReflect.Descriptor instead.
 func (*PeekQueueResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{20}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PeekQueueResponse) GetRecords() []*QueuedRecord {
@@ -1838,7 +1917,7 @@ type QueuedRecord struct {
 
 func (x *QueuedRecord) Reset() {
 	*x = QueuedRecord{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[21]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +1929,7 @@ func (x *QueuedRecord) String() string {
 func (*QueuedRecord) ProtoMessage() {}
 
 func (x *QueuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[21]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +1942,7 @@ func (x *QueuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedRecord.ProtoReflect.Descriptor instead.
 func (*QueuedRecord) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{21}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *QueuedRecord) GetRecord() *Record {
@@ -1930,7 +2009,7 @@ type DecideRecordsRequest struct {
 
 func (x *DecideRecordsRequest) Reset() {
 	*x = DecideRecordsRequest{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[22]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1942,7 +2021,7 @@ func (x *DecideRecordsRequest) String() string {
 func (*DecideRecordsRequest) ProtoMessage() {}
 
 func (x *DecideRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[22]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1955,7 +2034,7 @@ func (x *DecideRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideRecordsRequest.ProtoReflect.Descriptor instead.
 func (*DecideRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{22}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DecideRecordsRequest) GetGroup() string {
@@ -2011,7 +2090,7 @@ type DecideRecordsResponse struct {
 
 func (x *DecideRecordsResponse) Reset() {
 	*x = DecideRecordsResponse{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[23]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2023,7 +2102,7 @@ func (x *DecideRecordsResponse) String() string {
 func (*DecideRecordsResponse) ProtoMessage() {}
 
 func (x *DecideRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[23]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2036,7 +2115,7 @@ func (x *DecideRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecideRecordsResponse.ProtoReflect.Descriptor instead.
 func (*DecideRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{23}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DecideRecordsResponse) GetRefused() []*RefusedSettlement {
@@ -2062,7 +2141,7 @@ type ListQueuesRequest struct {
 
 func (x *ListQueuesRequest) Reset() {
 	*x = ListQueuesRequest{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[24]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2153,7 @@ func (x *ListQueuesRequest) String() string {
 func (*ListQueuesRequest) ProtoMessage() {}
 
 func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[24]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2087,7 +2166,7 @@ func (x *ListQueuesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesRequest.ProtoReflect.Descriptor instead.
 func (*ListQueuesRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{24}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListQueuesRequest) GetGroup() string {
@@ -2132,7 +2211,7 @@ type ListQueuesResponse struct {
 
 func (x *ListQueuesResponse) Reset() {
 	*x = ListQueuesResponse{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[25]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2223,7 @@ func (x *ListQueuesResponse) String() string {
 func (*ListQueuesResponse) ProtoMessage() {}
 
 func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[25]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2236,7 @@ func (x *ListQueuesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueuesResponse.ProtoReflect.Descriptor instead.
 func (*ListQueuesResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{25}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListQueuesResponse) GetQueues() []*QueueListing {
@@ -2214,7 +2293,7 @@ type QueueListing struct {
 
 func (x *QueueListing) Reset() {
 	*x = QueueListing{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[26]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2226,7 +2305,7 @@ func (x *QueueListing) String() string {
 func (*QueueListing) ProtoMessage() {}
 
 func (x *QueueListing) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[26]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2239,7 +2318,7 @@ func (x *QueueListing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueListing.ProtoReflect.Descriptor instead.
 func (*QueueListing) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{26}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *QueueListing) GetGroup() string {
@@ -2281,7 +2360,7 @@ type PurgeQueueRequest struct {
 
 func (x *PurgeQueueRequest) Reset() {
 	*x = PurgeQueueRequest{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[27]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2293,7 +2372,7 @@ func (x *PurgeQueueRequest) String() string {
 func (*PurgeQueueRequest) ProtoMessage() {}
 
 func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[27]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2306,7 +2385,7 @@ func (x *PurgeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueRequest.ProtoReflect.Descriptor instead.
 func (*PurgeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{27}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PurgeQueueRequest) GetGroup() string {
@@ -2341,7 +2420,7 @@ type PurgeQueueResponse struct {
 
 func (x *PurgeQueueResponse) Reset() {
 	*x = PurgeQueueResponse{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[28]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2353,7 +2432,7 @@ func (x *PurgeQueueResponse) String() string {
 func (*PurgeQueueResponse) ProtoMessage() {}
 
 func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[28]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2366,7 +2445,7 @@ func (x *PurgeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeQueueResponse.ProtoReflect.Descriptor instead.
 func (*PurgeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{28}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PurgeQueueResponse) GetRecordCount() int64 {
@@ -2390,7 +2469,7 @@ type ResetQueueRequest struct {
 
 func (x *ResetQueueRequest) Reset() {
 	*x = ResetQueueRequest{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[29]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2402,7 +2481,7 @@ func (x *ResetQueueRequest) String() string {
 func (*ResetQueueRequest) ProtoMessage() {}
 
 func (x *ResetQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[29]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2415,7 +2494,7 @@ func (x *ResetQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetQueueRequest.ProtoReflect.Descriptor instead.
 func (*ResetQueueRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{29}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ResetQueueRequest) GetGroup() string {
@@ -2454,7 +2533,7 @@ type ResetQueueResponse struct {
 
 func (x *ResetQueueResponse) Reset() {
 	*x = ResetQueueResponse{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[30]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2466,7 +2545,7 @@ func (x *ResetQueueResponse) String() string {
 func (*ResetQueueResponse) ProtoMessage() {}
 
 func (x *ResetQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[30]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2558,7 @@ func (x *ResetQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetQueueResponse.ProtoReflect.Descriptor instead.
 func (*ResetQueueResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{30}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{31}
 }
 
 type DeleteQueueRequest struct {
@@ -2493,7 +2572,7 @@ type DeleteQueueRequest struct {
 
 func (x *DeleteQueueRequest) Reset() {
 	*x = DeleteQueueRequest{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[31]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2505,7 +2584,7 @@ func (x *DeleteQueueRequest) String() string {
 func (*DeleteQueueRequest) ProtoMessage() {}
 
 func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[31]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2518,7 +2597,7 @@ func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteQueueRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{31}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DeleteQueueRequest) GetGroup() string {
@@ -2548,7 +2627,7 @@ type DeleteQueueResponse struct {
 
 func (x *DeleteQueueResponse) Reset() {
 	*x = DeleteQueueResponse{}
-	mi := &file_logcluster_v1_queues_proto_msgTypes[32]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2560,7 +2639,7 @@ func (x *DeleteQueueResponse) String() string {
 func (*DeleteQueueResponse) ProtoMessage() {}
 
 func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_queues_proto_msgTypes[32]
+	mi := &file_logcluster_v1_queues_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2573,7 +2652,7 @@ func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeleteQueueResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{32}
+	return file_logcluster_v1_queues_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DeleteQueueResponse) GetPartitionCount() int32 {
@@ -2708,7 +2787,7 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2(.logcluster.v1.QueuePartitionDescriptionR\n" +
 	"partitions\x12B\n" +
-	"\bsessions\x18\x02 \x03(\v2&.logcluster.v1.QueueSessionDescriptionR\bsessions\"\xa4\x05\n" +
+	"\bsessions\x18\x02 \x03(\v2&.logcluster.v1.QueueSessionDescriptionR\bsessions\"\xe6\x05\n" +
 	"\x19QueuePartitionDescription\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
@@ -2727,10 +2806,17 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\x05stall\x18\r \x01(\v2\x19.logcluster.v1.QueueStallR\x05stall\x12(\n" +
 	"\rhas_receivers\x18\x0e \x01(\bH\x01R\fhasReceivers\x88\x01\x01\x12*\n" +
 	"\x0econsumer_count\x18\x0f \x01(\x05H\x02R\rconsumerCount\x88\x01\x01\x12\x1b\n" +
-	"\tis_paused\x18\x10 \x01(\bR\bisPausedB\x11\n" +
+	"\tis_paused\x18\x10 \x01(\bR\bisPaused\x12@\n" +
+	"\rlong_delivery\x18\x11 \x01(\v2\x1b.logcluster.v1.LongDeliveryR\flongDeliveryB\x11\n" +
 	"\x0f_blocked_offsetB\x10\n" +
 	"\x0e_has_receiversB\x11\n" +
-	"\x0f_consumer_count\"\xc2\x01\n" +
+	"\x0f_consumer_count\"{\n" +
+	"\fLongDelivery\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x17\n" +
+	"\aheld_ms\x18\x02 \x01(\x03R\x06heldMs\x12\x1d\n" +
+	"\n" +
+	"session_id\x18\x03 \x01(\tR\tsessionId\x12\x1b\n" +
+	"\tclient_id\x18\x04 \x01(\tR\bclientId\"\xc2\x01\n" +
 	"\x17QueueSessionDescription\x12\x1d\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\tR\tsessionId\x12\x1b\n" +
@@ -2852,7 +2938,7 @@ func file_logcluster_v1_queues_proto_rawDescGZIP() []byte {
 }
 
 var file_logcluster_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_logcluster_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_logcluster_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_logcluster_v1_queues_proto_goTypes = []any{
 	(QueueOrder)(0),                   // 0: logcluster.v1.QueueOrder
 	(SettlementKind)(0),               // 1: logcluster.v1.SettlementKind
@@ -2875,82 +2961,84 @@ var file_logcluster_v1_queues_proto_goTypes = []any{
 	(*DescribeQueueRequest)(nil),      // 18: logcluster.v1.DescribeQueueRequest
 	(*DescribeQueueResponse)(nil),     // 19: logcluster.v1.DescribeQueueResponse
 	(*QueuePartitionDescription)(nil), // 20: logcluster.v1.QueuePartitionDescription
-	(*QueueSessionDescription)(nil),   // 21: logcluster.v1.QueueSessionDescription
-	(*PeekQueueRequest)(nil),          // 22: logcluster.v1.PeekQueueRequest
-	(*PeekQueueResponse)(nil),         // 23: logcluster.v1.PeekQueueResponse
-	(*QueuedRecord)(nil),              // 24: logcluster.v1.QueuedRecord
-	(*DecideRecordsRequest)(nil),      // 25: logcluster.v1.DecideRecordsRequest
-	(*DecideRecordsResponse)(nil),     // 26: logcluster.v1.DecideRecordsResponse
-	(*ListQueuesRequest)(nil),         // 27: logcluster.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),        // 28: logcluster.v1.ListQueuesResponse
-	(*QueueListing)(nil),              // 29: logcluster.v1.QueueListing
-	(*PurgeQueueRequest)(nil),         // 30: logcluster.v1.PurgeQueueRequest
-	(*PurgeQueueResponse)(nil),        // 31: logcluster.v1.PurgeQueueResponse
-	(*ResetQueueRequest)(nil),         // 32: logcluster.v1.ResetQueueRequest
-	(*ResetQueueResponse)(nil),        // 33: logcluster.v1.ResetQueueResponse
-	(*DeleteQueueRequest)(nil),        // 34: logcluster.v1.DeleteQueueRequest
-	(*DeleteQueueResponse)(nil),       // 35: logcluster.v1.DeleteQueueResponse
-	(FetchFormat)(0),                  // 36: logcluster.v1.FetchFormat
-	(*Record)(nil),                    // 37: logcluster.v1.Record
-	(*TransactionIdentity)(nil),       // 38: logcluster.v1.TransactionIdentity
-	(*ErrorDetail)(nil),               // 39: logcluster.v1.ErrorDetail
-	(*ListCoverage)(nil),              // 40: logcluster.v1.ListCoverage
+	(*LongDelivery)(nil),              // 21: logcluster.v1.LongDelivery
+	(*QueueSessionDescription)(nil),   // 22: logcluster.v1.QueueSessionDescription
+	(*PeekQueueRequest)(nil),          // 23: logcluster.v1.PeekQueueRequest
+	(*PeekQueueResponse)(nil),         // 24: logcluster.v1.PeekQueueResponse
+	(*QueuedRecord)(nil),              // 25: logcluster.v1.QueuedRecord
+	(*DecideRecordsRequest)(nil),      // 26: logcluster.v1.DecideRecordsRequest
+	(*DecideRecordsResponse)(nil),     // 27: logcluster.v1.DecideRecordsResponse
+	(*ListQueuesRequest)(nil),         // 28: logcluster.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),        // 29: logcluster.v1.ListQueuesResponse
+	(*QueueListing)(nil),              // 30: logcluster.v1.QueueListing
+	(*PurgeQueueRequest)(nil),         // 31: logcluster.v1.PurgeQueueRequest
+	(*PurgeQueueResponse)(nil),        // 32: logcluster.v1.PurgeQueueResponse
+	(*ResetQueueRequest)(nil),         // 33: logcluster.v1.ResetQueueRequest
+	(*ResetQueueResponse)(nil),        // 34: logcluster.v1.ResetQueueResponse
+	(*DeleteQueueRequest)(nil),        // 35: logcluster.v1.DeleteQueueRequest
+	(*DeleteQueueResponse)(nil),       // 36: logcluster.v1.DeleteQueueResponse
+	(FetchFormat)(0),                  // 37: logcluster.v1.FetchFormat
+	(*Record)(nil),                    // 38: logcluster.v1.Record
+	(*TransactionIdentity)(nil),       // 39: logcluster.v1.TransactionIdentity
+	(*ErrorDetail)(nil),               // 40: logcluster.v1.ErrorDetail
+	(*ListCoverage)(nil),              // 41: logcluster.v1.ListCoverage
 }
 var file_logcluster_v1_queues_proto_depIdxs = []int32{
 	0,  // 0: logcluster.v1.OpenQueueSessionRequest.order:type_name -> logcluster.v1.QueueOrder
 	4,  // 1: logcluster.v1.OpenQueueSessionRequest.held:type_name -> logcluster.v1.HeldRecords
 	5,  // 2: logcluster.v1.HeldRecords.ranges:type_name -> logcluster.v1.HeldRange
 	7,  // 3: logcluster.v1.OpenQueueSessionResponse.stalls:type_name -> logcluster.v1.QueueStall
-	36, // 4: logcluster.v1.AcquireRecordsRequest.format:type_name -> logcluster.v1.FetchFormat
+	37, // 4: logcluster.v1.AcquireRecordsRequest.format:type_name -> logcluster.v1.FetchFormat
 	10, // 5: logcluster.v1.AcquireRecordsResponse.partitions:type_name -> logcluster.v1.AcquiredRecords
-	37, // 6: logcluster.v1.AcquiredRecords.records:type_name -> logcluster.v1.Record
+	38, // 6: logcluster.v1.AcquiredRecords.records:type_name -> logcluster.v1.Record
 	11, // 7: logcluster.v1.AcquiredRecords.deliveries:type_name -> logcluster.v1.DeliveryRange
 	13, // 8: logcluster.v1.SettleRecordsRequest.partitions:type_name -> logcluster.v1.PartitionSettlements
-	38, // 9: logcluster.v1.SettleRecordsRequest.transaction:type_name -> logcluster.v1.TransactionIdentity
+	39, // 9: logcluster.v1.SettleRecordsRequest.transaction:type_name -> logcluster.v1.TransactionIdentity
 	14, // 10: logcluster.v1.PartitionSettlements.settlements:type_name -> logcluster.v1.Settlement
 	1,  // 11: logcluster.v1.Settlement.kind:type_name -> logcluster.v1.SettlementKind
 	16, // 12: logcluster.v1.SettleRecordsResponse.partitions:type_name -> logcluster.v1.PartitionSettlementResult
-	39, // 13: logcluster.v1.PartitionSettlementResult.error:type_name -> logcluster.v1.ErrorDetail
+	40, // 13: logcluster.v1.PartitionSettlementResult.error:type_name -> logcluster.v1.ErrorDetail
 	17, // 14: logcluster.v1.PartitionSettlementResult.refused:type_name -> logcluster.v1.RefusedSettlement
-	39, // 15: logcluster.v1.RefusedSettlement.error:type_name -> logcluster.v1.ErrorDetail
+	40, // 15: logcluster.v1.RefusedSettlement.error:type_name -> logcluster.v1.ErrorDetail
 	20, // 16: logcluster.v1.DescribeQueueResponse.partitions:type_name -> logcluster.v1.QueuePartitionDescription
-	21, // 17: logcluster.v1.DescribeQueueResponse.sessions:type_name -> logcluster.v1.QueueSessionDescription
-	39, // 18: logcluster.v1.QueuePartitionDescription.error:type_name -> logcluster.v1.ErrorDetail
+	22, // 17: logcluster.v1.DescribeQueueResponse.sessions:type_name -> logcluster.v1.QueueSessionDescription
+	40, // 18: logcluster.v1.QueuePartitionDescription.error:type_name -> logcluster.v1.ErrorDetail
 	7,  // 19: logcluster.v1.QueuePartitionDescription.stall:type_name -> logcluster.v1.QueueStall
-	0,  // 20: logcluster.v1.QueueSessionDescription.order:type_name -> logcluster.v1.QueueOrder
-	24, // 21: logcluster.v1.PeekQueueResponse.records:type_name -> logcluster.v1.QueuedRecord
-	37, // 22: logcluster.v1.QueuedRecord.record:type_name -> logcluster.v1.Record
-	2,  // 23: logcluster.v1.DecideRecordsRequest.decision:type_name -> logcluster.v1.QueueDecision
-	17, // 24: logcluster.v1.DecideRecordsResponse.refused:type_name -> logcluster.v1.RefusedSettlement
-	29, // 25: logcluster.v1.ListQueuesResponse.queues:type_name -> logcluster.v1.QueueListing
-	7,  // 26: logcluster.v1.ListQueuesResponse.stalls:type_name -> logcluster.v1.QueueStall
-	40, // 27: logcluster.v1.ListQueuesResponse.coverage:type_name -> logcluster.v1.ListCoverage
-	40, // 28: logcluster.v1.DeleteQueueResponse.coverage:type_name -> logcluster.v1.ListCoverage
-	3,  // 29: logcluster.v1.QueueService.OpenQueueSession:input_type -> logcluster.v1.OpenQueueSessionRequest
-	8,  // 30: logcluster.v1.QueueService.AcquireRecords:input_type -> logcluster.v1.AcquireRecordsRequest
-	12, // 31: logcluster.v1.QueueService.SettleRecords:input_type -> logcluster.v1.SettleRecordsRequest
-	18, // 32: logcluster.v1.QueueService.DescribeQueue:input_type -> logcluster.v1.DescribeQueueRequest
-	22, // 33: logcluster.v1.QueueService.PeekQueue:input_type -> logcluster.v1.PeekQueueRequest
-	25, // 34: logcluster.v1.QueueService.DecideRecords:input_type -> logcluster.v1.DecideRecordsRequest
-	30, // 35: logcluster.v1.QueueService.PurgeQueue:input_type -> logcluster.v1.PurgeQueueRequest
-	27, // 36: logcluster.v1.QueueService.ListQueues:input_type -> logcluster.v1.ListQueuesRequest
-	34, // 37: logcluster.v1.QueueService.DeleteQueue:input_type -> logcluster.v1.DeleteQueueRequest
-	32, // 38: logcluster.v1.QueueService.ResetQueue:input_type -> logcluster.v1.ResetQueueRequest
-	6,  // 39: logcluster.v1.QueueService.OpenQueueSession:output_type -> logcluster.v1.OpenQueueSessionResponse
-	9,  // 40: logcluster.v1.QueueService.AcquireRecords:output_type -> logcluster.v1.AcquireRecordsResponse
-	15, // 41: logcluster.v1.QueueService.SettleRecords:output_type -> logcluster.v1.SettleRecordsResponse
-	19, // 42: logcluster.v1.QueueService.DescribeQueue:output_type -> logcluster.v1.DescribeQueueResponse
-	23, // 43: logcluster.v1.QueueService.PeekQueue:output_type -> logcluster.v1.PeekQueueResponse
-	26, // 44: logcluster.v1.QueueService.DecideRecords:output_type -> logcluster.v1.DecideRecordsResponse
-	31, // 45: logcluster.v1.QueueService.PurgeQueue:output_type -> logcluster.v1.PurgeQueueResponse
-	28, // 46: logcluster.v1.QueueService.ListQueues:output_type -> logcluster.v1.ListQueuesResponse
-	35, // 47: logcluster.v1.QueueService.DeleteQueue:output_type -> logcluster.v1.DeleteQueueResponse
-	33, // 48: logcluster.v1.QueueService.ResetQueue:output_type -> logcluster.v1.ResetQueueResponse
-	39, // [39:49] is the sub-list for method output_type
-	29, // [29:39] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	21, // 20: logcluster.v1.QueuePartitionDescription.long_delivery:type_name -> logcluster.v1.LongDelivery
+	0,  // 21: logcluster.v1.QueueSessionDescription.order:type_name -> logcluster.v1.QueueOrder
+	25, // 22: logcluster.v1.PeekQueueResponse.records:type_name -> logcluster.v1.QueuedRecord
+	38, // 23: logcluster.v1.QueuedRecord.record:type_name -> logcluster.v1.Record
+	2,  // 24: logcluster.v1.DecideRecordsRequest.decision:type_name -> logcluster.v1.QueueDecision
+	17, // 25: logcluster.v1.DecideRecordsResponse.refused:type_name -> logcluster.v1.RefusedSettlement
+	30, // 26: logcluster.v1.ListQueuesResponse.queues:type_name -> logcluster.v1.QueueListing
+	7,  // 27: logcluster.v1.ListQueuesResponse.stalls:type_name -> logcluster.v1.QueueStall
+	41, // 28: logcluster.v1.ListQueuesResponse.coverage:type_name -> logcluster.v1.ListCoverage
+	41, // 29: logcluster.v1.DeleteQueueResponse.coverage:type_name -> logcluster.v1.ListCoverage
+	3,  // 30: logcluster.v1.QueueService.OpenQueueSession:input_type -> logcluster.v1.OpenQueueSessionRequest
+	8,  // 31: logcluster.v1.QueueService.AcquireRecords:input_type -> logcluster.v1.AcquireRecordsRequest
+	12, // 32: logcluster.v1.QueueService.SettleRecords:input_type -> logcluster.v1.SettleRecordsRequest
+	18, // 33: logcluster.v1.QueueService.DescribeQueue:input_type -> logcluster.v1.DescribeQueueRequest
+	23, // 34: logcluster.v1.QueueService.PeekQueue:input_type -> logcluster.v1.PeekQueueRequest
+	26, // 35: logcluster.v1.QueueService.DecideRecords:input_type -> logcluster.v1.DecideRecordsRequest
+	31, // 36: logcluster.v1.QueueService.PurgeQueue:input_type -> logcluster.v1.PurgeQueueRequest
+	28, // 37: logcluster.v1.QueueService.ListQueues:input_type -> logcluster.v1.ListQueuesRequest
+	35, // 38: logcluster.v1.QueueService.DeleteQueue:input_type -> logcluster.v1.DeleteQueueRequest
+	33, // 39: logcluster.v1.QueueService.ResetQueue:input_type -> logcluster.v1.ResetQueueRequest
+	6,  // 40: logcluster.v1.QueueService.OpenQueueSession:output_type -> logcluster.v1.OpenQueueSessionResponse
+	9,  // 41: logcluster.v1.QueueService.AcquireRecords:output_type -> logcluster.v1.AcquireRecordsResponse
+	15, // 42: logcluster.v1.QueueService.SettleRecords:output_type -> logcluster.v1.SettleRecordsResponse
+	19, // 43: logcluster.v1.QueueService.DescribeQueue:output_type -> logcluster.v1.DescribeQueueResponse
+	24, // 44: logcluster.v1.QueueService.PeekQueue:output_type -> logcluster.v1.PeekQueueResponse
+	27, // 45: logcluster.v1.QueueService.DecideRecords:output_type -> logcluster.v1.DecideRecordsResponse
+	32, // 46: logcluster.v1.QueueService.PurgeQueue:output_type -> logcluster.v1.PurgeQueueResponse
+	29, // 47: logcluster.v1.QueueService.ListQueues:output_type -> logcluster.v1.ListQueuesResponse
+	36, // 48: logcluster.v1.QueueService.DeleteQueue:output_type -> logcluster.v1.DeleteQueueResponse
+	34, // 49: logcluster.v1.QueueService.ResetQueue:output_type -> logcluster.v1.ResetQueueResponse
+	40, // [40:50] is the sub-list for method output_type
+	30, // [30:40] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_queues_proto_init() }
@@ -2970,7 +3058,7 @@ func file_logcluster_v1_queues_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_queues_proto_rawDesc), len(file_logcluster_v1_queues_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

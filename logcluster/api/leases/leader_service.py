@@ -76,3 +76,9 @@ class LeaderLeaseServicer(leases_pb2_grpc.LeaderLeaseServiceServicer):
     ) -> pb.AbandonLeasesResponse:
         """See `LeaseLeader.abandon`."""
         return await self._leader.abandon(request, remaining_ms(context))
+
+    async def ReportWorkers(  # noqa: N802
+        self, request: pb.ReportWorkersRequest, context: Any
+    ) -> pb.ReportWorkersResponse:
+        """See `LeaseLeader.note_workers`."""
+        return await self._leader.note_workers(request, remaining_ms(context))

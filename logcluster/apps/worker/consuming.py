@@ -64,6 +64,9 @@ class Consuming:
             if options.is_queue
             else client.consumer(*options.topics, group=options.group, **types)
         )
+        self._policy_limit_ms: Callable[[], int | None] = lambda: None
+        if isinstance(self._source, Queue):
+            self._policy_limit_ms = self._source._hand_over_time_limit(has_own=options.time_limit_ms is not None)
         self._quorum = QuorumWatch(client.admin.describe_cluster)
         self._retiring = ""
         self._left_count = options.jobs_max
@@ -97,6 +100,7 @@ class Consuming:
             self._scope.spawn(self._watch_quorum(), name="quorum")
             try:
                 while not processing.done() and not self._aborted.done():
+                    self.jobs.follow_policy(self._policy_limit_ms())
                     waited: set[asyncio.Future[None]] = {processing, self._aborted}
                     await asyncio.wait(waited, timeout=CHECK_MS / 1000, return_when=asyncio.FIRST_COMPLETED)
                     self.jobs.check()

@@ -114,7 +114,9 @@ class Jobs:
         self._django_thread = SharedThread()
         self._is_coroutine = is_coroutine_handler(function)
         self._is_queue = options.is_queue
-        self._limit_s = None if options.time_limit_ms is None else options.time_limit_ms / 1000
+        self._own_limit_ms = options.time_limit_ms
+        self._limit_s: float | None = None
+        self.follow_policy(None)
         self._scope = scope
         self._retire = retire
         self._loop = asyncio.get_running_loop()
@@ -126,6 +128,11 @@ class Jobs:
         self._executor_calls = ExecutorCalls[_Job](self._loop, lambda: _current_job.get(None))
         self._has_leaked_thread = False
         self._executor_calls.start(tracks=self._limit_s is not None)
+
+    def follow_policy(self, time_limit_ms: int | None) -> None:
+        """Apply the queue's time limit, if it is shorter than the worker's own."""
+        limits_ms = [limit_ms for limit_ms in (self._own_limit_ms, time_limit_ms) if limit_ms is not None]
+        self._limit_s = min(limits_ms) / 1000 if limits_ms else None
 
     @property
     def oldest_job_s(self) -> float:
@@ -241,7 +248,8 @@ class Jobs:
         return error
 
     def _exceeded(self) -> TimeLimitExceeded:
-        return TimeLimitExceeded(f"the job ran longer than {self._limit_s:g} s")
+        limit = "its time limit" if self._limit_s is None else f"{self._limit_s:g} s"
+        return TimeLimitExceeded(f"the job ran longer than {limit}")
 
     def check(self) -> None:
         """Enforce the time limit."""

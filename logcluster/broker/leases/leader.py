@@ -10,9 +10,10 @@ from logcluster.broker.queues import waiting
 from logcluster.broker.queues.bodies import Reservation, response_size_bytes
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
+from logcluster.broker.queues.reported_workers import ReportedWorker
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.deliveries import Settlement
-from logcluster.core.queues.leases import Lease
+from logcluster.core.queues.leases import Holder, Lease
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.receipts import issue_receipt, verify_receipt
 from logcluster.model.errors import ConcurrentTransactions, RequestTimedOut
@@ -92,6 +93,8 @@ class LeaseLeader:
             return response
         key = core.leases.key = core.leases.key or self._new_key()
         by_offset = {lease.offset: lease for lease in leases}
+        if request.worker.id:
+            core.leases.set_holder(leases[0].offset, _holder(request.worker))
         response.may_prefetch = core.may_prefetch(by_offset)
         try:
             portions, _, _ = await queue.reader.take(list(by_offset))
@@ -166,6 +169,9 @@ class LeaseLeader:
             "invalid" if delivery is None else core.lease_settlements.apply(_settlement(action, *delivery), *times)
             for action, delivery in actions
         ]
+        for action, delivery in actions if request.worker.id else ():
+            if action.action == messaging_pb2.SETTLE_ACTION_EXTEND and delivery and core.leases.is_current(*delivery):
+                core.leases.set_holder(delivery[0], _holder(request.worker))
         core.require_write()
         queue.look_again()
         await _keep(queue, timeout_ms)
@@ -205,6 +211,14 @@ class LeaseLeader:
             queue.core.leases.abandon(request.attempt, request.call_id)
             queue.touch()
         return pb.AbandonLeasesResponse()
+
+    async def note_workers(self, request: pb.ReportWorkersRequest, timeout_ms: int) -> pb.ReportWorkersResponse:
+        """List workers for a few seconds. This loads no queue. Cancellation: atomic."""
+        name = request.queue
+        for one in request.workers:
+            worker = ReportedWorker(name.group, name.topic, one.info.id, one.info.process, one.host, name.user)
+            self._queues.reported_workers.note(worker)
+        return pb.ReportWorkersResponse()
 
     async def peek(self, request: pb.PeekVisibleRequest, timeout_ms: int) -> pb.PeekVisibleResponse:
         """Return the records that would be leased next. Cancellation: atomic."""
@@ -266,6 +280,10 @@ class LeaseLeader:
             await queue.changed.until(is_ready, min(timeout_ms, 2 * READ_WAIT_MS))
             await queue.require_core(timeout_ms=timeout_ms)
         return queue, core
+
+
+def _holder(worker: messaging_pb2.WorkerInfo) -> Holder:
+    return Holder(worker.id, worker.process, has_time_limit=worker.time_limit_ms > 0)
 
 
 def _settlement(action: messaging_pb2.ReceiptAction, offset: int, delivery_count: int) -> Settlement:

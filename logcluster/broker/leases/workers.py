@@ -180,14 +180,16 @@ class LeaseWorkers:
         finally:
             self._pool.add(user, -ABANDON_SIZE_BYTES)
 
-    async def settle(self, queue: LeasedQueue, actions: Sequence[ReceiptAction]) -> list[LeaseOutcome]:
+    async def settle(
+        self, queue: LeasedQueue, actions: Sequence[ReceiptAction], worker: WorkerInfo
+    ) -> list[LeaseOutcome]:
         """End or extend leases. Cancellation: it may be done."""
         indexes = self._router.by_partition(queue, [action.receipt for action in actions])
         outcomes: list[LeaseOutcome] = ["invalid"] * len(actions)
 
         async def settle(partition: int) -> None:
             some = [actions[index] for index in indexes[partition]]
-            request = pb.ApplyActionsRequest(queue=led_partition(queue, partition), actions=some)
+            request = pb.ApplyActionsRequest(queue=led_partition(queue, partition), actions=some, worker=worker)
             response = await self._call("ApplyActions", self._leader.apply, request)
             for index, outcome in zip(indexes[partition], response.outcomes, strict=True):
                 outcomes[index] = cast(LeaseOutcome, outcome)

@@ -104,7 +104,7 @@ class GroupQueues:
         self.sessions = GroupSessions(
             pools=environment.pools, on_end=self._on_session_end, metadata_offset=lambda: environment.image().offset
         )
-        self.sessions.set_state(SessionState(policy.lock_duration_ms, policy.is_paused))
+        self.sessions.set_state(SessionState(policy.lock_duration_ms, policy.is_paused, policy.time_limit_ms))
         self._environment = environment
         self._led = led
         self._on_idle = on_idle
@@ -189,7 +189,9 @@ class GroupQueues:
             self._close_if_reordered()
         for queue in self.queues.values():
             queue.set_policy(policy)
-        self.sessions.set_state(SessionState(policy.lock_duration_ms, policy.is_paused, self.sessions.state.stalls))
+        self.sessions.set_state(
+            SessionState(policy.lock_duration_ms, policy.is_paused, policy.time_limit_ms, self.sessions.state.stalls)
+        )
 
     @property
     def order(self) -> QueueOrder:

@@ -16,6 +16,7 @@ from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.environment import Environment, Router
 from logcluster.broker.queues.group_queues import GroupQueues, Taken
 from logcluster.broker.queues.partition_driver import Notify, QueuePartitionDriver
+from logcluster.broker.queues.reported_workers import ReportedWorkers
 from logcluster.broker.queues.sessions import Connection, OpenSession
 from logcluster.broker.queues.stalls import find_stall
 from logcluster.broker.queues.state_writer import STATE_TIMEOUT_MS, QueueStates
@@ -111,6 +112,7 @@ class LocalQueues:
             may_be_replaced=may_be_replaced,
         )
         self.transactions = QueueTransactions(add_to_transaction, clock=clock)
+        self.reported_workers = ReportedWorkers(clock, self._environment.pools["queue_workers"])
         self._topic_groups = TopicGroups(self._environment)
         self._groups: dict[str, GroupQueues] = {}
         self._deleting: dict[str, int] = {}

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from logcluster.broker.queues.group_queues import GroupQueues
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.log_reader import FOUND_SIZE_BYTES_MAX
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
@@ -14,6 +13,7 @@ from logcluster.broker.queues.reading import STORE_ERRORS, STORE_WAIT_MS
 from logcluster.broker.queues.requeueing import requeue
 from logcluster.broker.queues.waiting import prepare_purge
 from logcluster.broker.queues.window import Portion
+from logcluster.broker.queues.worker_descriptions import DescribedSession, describe_workers, find_long_delivery
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.reads import remote_source
 from logcluster.broker.requests.partitions import NamesPartition
@@ -21,11 +21,10 @@ from logcluster.broker.requests.typed_records import ResponseSpace, Unpacker
 from logcluster.core.queues.deliveries import QueueDescription, RecordDescription, Refusal
 from logcluster.core.queues.ended_records import Decision
 from logcluster.core.queues.queue_partition import QueuePartitionState
-from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, QueueNotFound, RequestTimedOut
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import ANSWER_SIZE_BYTES_DEFAULT, BATCH_SIZE_BYTES_MAX
-from logcluster.model.queues import QueueOrder, QueueStall
+from logcluster.model.queues import LongDelivery, QueueStall
 from logcluster.record.queue_records import timestamps_of
 from logcluster.record.steps import DecodedRecord
 from logcluster.runtime.scope import TaskScope
@@ -48,15 +47,7 @@ class DescribedPartition(NamedTuple):
     is_paused: bool = False
     has_receivers: bool = False
     consumer_count: int | None = None
-
-
-class DescribedSession(NamedTuple):
-    """A worker."""
-
-    session_id: str
-    caller: Caller
-    in_flight_count: int
-    order: QueueOrder
+    long_delivery: LongDelivery | None = None
 
 
 class PeekedRecord(NamedTuple):
@@ -101,8 +92,7 @@ class QueueInspector:
         async with TaskScope("describe-queue") as scope:
             for task in [scope.spawn(describe(leadership), name="partition") for leadership in led]:
                 await task
-        awake = self._queues.awake(group)
-        return sorted(found, key=lambda item: item[:2]), [] if awake is None else _sessions(awake)
+        return sorted(found, key=lambda item: item[:2]), describe_workers(self._queues, group)
 
     async def _describe(self, group: str, leadership: Leadership, *, timeout_ms: int) -> DescribedPartition | None:
         replica, environment = leadership.replica, self._queues.environment
@@ -135,6 +125,7 @@ class QueueInspector:
             stall=stall,
             is_paused=core.policy.is_paused,
             has_receivers=queue.has_receivers,
+            long_delivery=find_long_delivery(self._queues, group, core),
         )
 
     async def _timestamp_at(self, queue: QueuePartitionDriver, offset: int) -> int:
@@ -282,16 +273,3 @@ def _empty(offset: int) -> QueueDescription:
 
 def _describe(core: QueuePartitionState, offset: int) -> RecordDescription:
     return core.describe_record(offset) or _AVAILABLE
-
-
-def _sessions(group: GroupQueues) -> list[DescribedSession]:
-    cores = [queue.core for queue in group.queues.values() if queue.core is not None]
-    return [
-        DescribedSession(
-            session.session_id,
-            session.caller,
-            sum(core.held_count(session.session_id) for core in cores),
-            group.order,
-        )
-        for session in group.sessions.by_id.values()
-    ]

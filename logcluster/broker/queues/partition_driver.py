@@ -391,8 +391,17 @@ class QueuePartitionDriver:
         if (core := self.core) is not None and not (core.is_empty and self.budget.is_idle):
             if core.parking.sweep(self._environment.clock.now_ms()) or core.parked.count or core.pressure:
                 self._touch()
+            self._enforce_time_limit(core)
             self._charge(core)
             self.budget.check(core, 0 if self.limit is None else self.limit.size_bytes)
+
+    def _enforce_time_limit(self, core: QueuePartitionState) -> None:
+        """The outcomes that workers have sent in time may not have reached a broker that was paused or is cut off."""
+        clock = self._environment.clock
+        if self._is_suspended or self._environment.was_paused():
+            return
+        if core.time_limits.enforce(clock.monotonic_ms(), clock.now_ms(), exempt_session_id=core.relayed.session_id):
+            self._touch()
 
     def _charge(self, core: QueuePartitionState) -> None:
         indexes_bytes = self.reader.gaps.size_bytes + self.reader.delays.size_bytes

@@ -38,6 +38,7 @@ class SessionState(NamedTuple):
 
     lock_duration_ms: int
     is_paused: bool
+    time_limit_ms: int = 0
     stalls: tuple[QueueStall, ...] = ()
     """Of all the group's topics; a worker may see those of its own."""
     metadata_offset: int = 0
@@ -56,6 +57,7 @@ class OpenSession:
     topics: tuple[str, ...]
     session_id: str
     order: QueueOrder
+    has_time_limit: bool = False
     held: Mapping[TopicIdPartition, Sequence[HeldRange]] = field(default_factory=dict)
 
 
@@ -101,6 +103,7 @@ class QueueSession:
         held: its claims in partitions that this broker does not lead yet.
         served_ms: when it last received records; negative if it never has.
         least: the number of available records that it receives regardless of its share.
+        has_time_limit: its worker fails deliveries that take too long.
         is_lost: it has ended because its worker did not come back.
     """
 
@@ -108,6 +111,7 @@ class QueueSession:
         "caller",
         "connection",
         "grace",
+        "has_time_limit",
         "held",
         "is_lost",
         "least",
@@ -128,6 +132,7 @@ class QueueSession:
         self.least = 1
         self.size_bytes = 0
         self.is_lost = False
+        self.has_time_limit = False
 
 
 class GroupSessions:
@@ -188,6 +193,7 @@ class GroupSessions:
             session.caller, session.topics = caller, request.topics
         self._charge(session, size_bytes)
         self.order = request.order
+        session.has_time_limit = request.has_time_limit
         session.held.update(request.held)
         if session.grace is not None:
             session.grace.cancel()

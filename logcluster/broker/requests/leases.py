@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from logcluster.broker.leases.leader import SETTLEMENT_KINDS
 from logcluster.broker.leases.ports import LeasedQueue, LeasedRecord, Leases, StoredOnce
+from logcluster.broker.leases.presence import WorkerPresence
 from logcluster.broker.leases.workers import Demand, LeaseWorkers
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.quotas import Quotas
@@ -66,6 +67,7 @@ class LeaseRequests:
         self,
         leases: Leases,
         workers: LeaseWorkers,
+        presence: WorkerPresence,
         *,
         image: Callable[[], MetadataImage],
         access: Access,
@@ -74,6 +76,7 @@ class LeaseRequests:
     ) -> None:
         self._leases = leases
         self._workers = workers
+        self._presence = presence
         self._image = image
         self._access = access
         self._quotas = quotas
@@ -104,15 +107,24 @@ class LeaseRequests:
         _check_worker(request.worker)
         allowance = await self._quotas.fetching(caller, WORK_SIZE_BYTES_MAX, request.max_wait_ms)
         self._quotas.browsing(caller)  # after an empty response, the client would give up the leases of its attempt
-        lease_ms = request.lease_ms or min(policy_of_group(self._image(), queue.group).lock_duration_ms, LEASE_MS_MAX)
-        work = await self._workers.receive(
-            Demand(queue, request.max_records, allowance.size_bytes_max, lease_ms, request.attempt_id, request.worker),
-            wait_ms=_wait_ms(request.max_wait_ms, time_remaining_s()),
-            is_retry=request.is_retry,
-        )
+        lease_ms = request.lease_ms or self._default_lease_ms(queue)
+        with self._presence.call(queue, request.worker, caller.address) as worker:
+            work = await self._workers.receive(
+                Demand(
+                    queue, request.max_records, allowance.size_bytes_max, lease_ms, request.attempt_id, request.worker
+                ),
+                wait_ms=_wait_ms(request.max_wait_ms, time_remaining_s()),
+                is_retry=request.is_retry,
+            )
+            if work:
+                worker.lease_count += len(work.records)
+                worker.lease_ms = lease_ms
         policy = policy_of_group(self._image(), queue.group)  # it may have changed during the wait
         records, may_prefetch = work or ([], allows_prefetch(policy))
         return ReceivedWork(await self._hand_over(caller, queue, records), lease_ms, policy.time_limit_ms, may_prefetch)
+
+    def _default_lease_ms(self, queue: LeasedQueue) -> int:
+        return min(policy_of_group(self._image(), queue.group).lock_duration_ms, LEASE_MS_MAX)
 
     async def _hand_over(self, caller: Caller, queue: LeasedQueue, records: LeasedRecords) -> LeasedRecords:
         if not records:
@@ -152,7 +164,12 @@ class LeaseRequests:
                 action.reason = action.reason[:QUEUE_TEXT_LENGTH_MAX]
             if action.traceback:
                 action.traceback = truncate_utf8(action.traceback, QUEUE_TRACEBACK_BYTES_MAX)
-        return await self._workers.settle(queue, request.actions)
+        with self._presence.call(queue, request.worker, caller.address) as worker:
+            extensions = [one.delay_ms for one in request.actions if one.action == messaging_pb2.SETTLE_ACTION_EXTEND]
+            worker.lease_count = max(worker.lease_count - len(request.actions), 0) + len(extensions)
+            if extensions:
+                worker.lease_ms = min(max(extensions), LEASE_MS_MAX) or worker.lease_ms or self._default_lease_ms(queue)
+            return await self._workers.settle(queue, request.actions, request.worker)
 
     async def accept_in_transaction(
         self, caller: Caller, group: str, topic: str, receipts: Sequence[str], transaction: TransactionIdentity

@@ -13,10 +13,11 @@ from logcluster.broker.coordinators.queues.host import LocalQueueStates, QueueLi
 from logcluster.broker.queues.bodies import response_size_bytes
 from logcluster.broker.queues.group_queues import Taken
 from logcluster.broker.queues.host import LocalQueues
-from logcluster.broker.queues.inspection import DescribedPartition, DescribedSession, PeekedRecord, QueueInspector
+from logcluster.broker.queues.inspection import DescribedPartition, PeekedRecord, QueueInspector
 from logcluster.broker.queues.partition_driver import Notify
 from logcluster.broker.queues.responses import AcquiredPart, Limits, ResponseBuilder
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
+from logcluster.broker.queues.worker_descriptions import DescribedSession
 from logcluster.broker.replication.isolation import refuse_idle_reader
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
@@ -344,6 +345,8 @@ class QueueWorker:
         topics: Collection[str],
         order: QueueOrder | None,
         held: Iterable[tuple[str | TopicId, int, Sequence[HeldRange]]],
+        *,
+        has_time_limit: bool = False,
     ) -> Connection:
         """Start the worker's session, or resume it.
 
@@ -371,6 +374,7 @@ class QueueWorker:
             topics=tuple(dict.fromkeys(topics)),
             session_id=self.session_id,
             order=order,
+            has_time_limit=has_time_limit,
             held=ranges_of,
         )
         return self._queues.open_session(opening, self.caller)

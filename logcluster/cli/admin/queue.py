@@ -54,6 +54,7 @@ from logcluster.cli.properties_column import with_properties
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
 from logcluster.model.errors import InvalidRequest, TopicAuthorizationFailed, UnknownTopicOrPartition
+from logcluster.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
@@ -153,6 +154,8 @@ async def describe(settings: Settings, queue: QueueArgument) -> None:
         print_table(SESSION_COLUMNS, [session_row(session) for session in facts.sessions])
     if facts.stalls:
         echo("", *stall_lines(facts.stalls))
+    if texts := long_delivery_texts(facts):
+        echo("", *texts, f"  hint: {long_delivery_hint(facts)}")
     for partition, error in facts.failures.items():
         note(f"the state of {partition} is unknown: {error.message}")
 

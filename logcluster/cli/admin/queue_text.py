@@ -120,6 +120,7 @@ def partition_json(item: QueuePartitionFacts) -> dict[str, object]:
         "archiving": item.archiving_count,
         "oldest_timestamp_ms": item.oldest_timestamp_ms,
         "blocked_at": item.blocked_offset,
+        "long_delivery": None if item.long_delivery is None else item.long_delivery._asdict(),
         "stall": None
         if item.stall is None
         else {"reason": item.stall.reason, "message": item.stall.message, "hint": item.stall.hint},

@@ -11,7 +11,7 @@ from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.model.queue_names import QueueName
-from logcluster.model.queues import QueueStall
+from logcluster.model.queues import LongDelivery, QueueStall
 from logcluster.model.routing.entries import QueueCounts
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 from logcluster.wire.queue_stalls import stall_from_message
@@ -72,6 +72,8 @@ class QueuePartitionFacts:
     """The consumers of an AMQP queue, including its other workers. `None` if no AMQP client is attached."""
     is_paused: bool = False
     """Whether `queue.paused` stops deliveries."""
+    long_delivery: LongDelivery | None = None
+    """The longest delivery, if it has lasted for 15 minutes and neither the queue nor its worker has a time limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,7 +83,7 @@ class QueueSessionFacts:
     session_id: str
     """The id by which the brokers know the worker."""
     client_id: str
-    """The client id."""
+    """The client id, or the process of a Go, TypeScript or Java worker."""
     host: str
     """The address of the worker."""
     order: str
@@ -221,6 +223,7 @@ class QueuedRecord:
 
 def partition_facts(item: pb.QueuePartitionDescription) -> QueuePartitionFacts:
     """Read a description off the wire."""
+    long = item.long_delivery
     return QueuePartitionFacts(
         topic=item.topic,
         partition=item.partition,
@@ -237,6 +240,9 @@ def partition_facts(item: pb.QueuePartitionDescription) -> QueuePartitionFacts:
         is_paused=item.is_paused,
         has_receivers=item.has_receivers,
         consumer_count=item.consumer_count if item.HasField("consumer_count") else None,
+        long_delivery=LongDelivery(long.offset, long.held_ms, long.session_id, long.client_id)
+        if long.held_ms
+        else None,
     )
 
 
@@ -273,7 +279,7 @@ def join_sessions(answers: Mapping[int, pb.DescribeQueueResponse]) -> tuple[Queu
             QueueSessionFacts(
                 session_id=session_id,
                 client_id=parts[0][1].client_id,
-                host=parts[0][1].host,
+                host=next((item.host for _, item in parts if item.host), ""),
                 order="key" if parts[0][1].order == pb.QUEUE_ORDER_KEY else "none",
                 in_flight_count=sum(item.in_flight_count for _, item in parts),
                 broker_ids=tuple([broker_id for broker_id, _ in parts]),

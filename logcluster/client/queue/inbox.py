@@ -33,7 +33,7 @@ class Inbox:
     def __init__(self, prefetch: int | None) -> None:
         self.ready: deque[Delivery] = deque()
         self._is_fixed = prefetch is not None
-        self._limit = prefetch or 1
+        self._first_limit = self._limit = prefetch or 1
         """Zero: fetch nothing before somebody waits for it."""
         self.taken_ms = 0
         """When the application took something last."""
@@ -134,11 +134,14 @@ class Inbox:
     def came_back(self, now_ms: int) -> None:
         """The application wants something, and nothing is here."""
         if not self._limit and now_ms - self.taken_ms <= HOARD_MS:
-            self._limit = 1
+            self._limit = self._first_limit
 
-    def take_stuck(self, now_ms: int) -> list[Delivery]:
-        """Records that have waited for too long behind others, and are to go back; nothing is fetched ahead then."""
-        if self._is_fixed or (self.wait_ms(now_ms) or 0) <= HOARD_MS:
+    def take_stuck(self, now_ms: int, *, has_time_limit: bool = False) -> list[Delivery]:
+        """Records that have waited for too long behind others, and are to go back; nothing is fetched ahead then.
+
+        A fixed prefetch keeps them, unless the queue has a time limit, which their wait would use up.
+        """
+        if (self._is_fixed and not has_time_limit) or (self.wait_ms(now_ms) or 0) <= HOARD_MS:
             return []
         self._limit = 0
         return self._pop(len(self.ready))

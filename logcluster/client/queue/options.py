@@ -29,6 +29,8 @@ class QueueOptions:
     max_wait_ms: int
     fetch_size_bytes_max: int
     settle_timeout_ms: int = SETTLE_TIMEOUT_MS
+    has_own_time_limit: bool = False
+    """The application ends long jobs without `processing_timeout_ms`."""
 
 
 def queue_options(  # the options of one call

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import Any, Final, Protocol
 
 from logcluster.client.error_text import add_note, describe_error
@@ -23,6 +24,10 @@ FINISH_MS_MAX: Final = 30_000
 """Whoever closes a queue waits so long for handlers that run."""
 DeliveryHandler = Callable[[Delivery[Value, Key]], Awaitable[object]] | Callable[[Any], object]
 """Processes one record: a coroutine function, or a plain function, which runs in a thread."""
+
+
+class TimeLimitExceeded(Exception):
+    """The failure of a job that ran longer than `--time-limit`, or than the time limit of its queue."""
 
 
 class Source(Protocol):
@@ -44,6 +49,7 @@ class Processing:
 
     Args:
         handler: calls `runner`, possibly within a span.
+        time_limit_ms: returns the limit of the queue's policy. Unlike `timeout_ms`, it cannot be restarted.
     """
 
     def __init__(
@@ -53,11 +59,13 @@ class Processing:
         *,
         runner: HandlerRunner[Delivery],
         timeout_ms: int | None,
+        time_limit_ms: Callable[[], int | None],
     ) -> None:
         self._handler = handler
         self._runner = runner
         self._source = source
         self._timeout_ms = timeout_ms
+        self._time_limit_ms = time_limit_ms
         self._workers: list[asyncio.Task[None]] = []
         self._timeouts: dict[tuple[Lease, int], asyncio.Timeout] = {}
         """Of the handlers that are running, by delivery."""
@@ -129,15 +137,26 @@ class Processing:
         while not self._runner.is_closed and (delivery := await self._source.take()) is not None:
             await self._source.ended(delivery, await self._handle(delivery))
 
+    async def _call_within(self, limit_ms: int, delivery: Delivery) -> None:
+        try:
+            async with time_limit(limit_ms) as limit:
+                await self._handler(delivery)
+        except TimeoutError as error:
+            if not limit.expired():
+                raise
+            raise TimeLimitExceeded(f"the job ran longer than {limit_ms / 1000:g} s") from error.__cause__
+
     async def _handle(self, delivery: Delivery) -> Outcome:
+        limit_ms = self._time_limit_ms()
+        handler = self._handler if limit_ms is None else partial(self._call_within, limit_ms)
         try:
             if self._timeout_ms is None:
-                await self._handler(delivery)
+                await handler(delivery)
             else:
                 key = delivery._lease, delivery.offset
                 async with time_limit(self._timeout_ms) as self._timeouts[key]:
                     try:
-                        await self._handler(delivery)
+                        await handler(delivery)
                     finally:
                         del self._timeouts[key]
         except asyncio.CancelledError as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
+from dataclasses import replace
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, Self
 
@@ -67,6 +68,7 @@ class Queue(Generic[Value_co, Key_co]):
         self._worker: Worker | None = None
         self._loop_yield = LoopYield(context.clock)
         self._processing: Processing | None = None
+        self._enforces_time_limit = True
         self._closing = asyncio.Lock()
         self._is_stopping = False
         self._interrupted: dict[tuple[Lease, int], asyncio.TimerHandle] = {}
@@ -328,6 +330,15 @@ class Queue(Generic[Value_co, Key_co]):
             self._worker.leases.untaken(held)
             self._worker.inbox.give_back(held)
 
+    def _time_limit_ms(self) -> int | None:
+        return None if self._worker is None else self._worker.time_limit_ms
+
+    def _hand_over_time_limit(self, *, has_own: bool) -> Callable[[], int | None]:
+        """Leave the policy's time limit to a caller that can also end threads, and return a function that reads it."""
+        self._enforces_time_limit = False
+        self._options = replace(self._options, has_own_time_limit=has_own)
+        return self._time_limit_ms
+
     def _open(self) -> Worker:
         self._context.origin.check()
         if self._worker is None:
@@ -576,7 +587,13 @@ class Queue(Generic[Value_co, Key_co]):
             from logcluster.client.tracing import traced
 
             handle = traced(handle, group=self._options.group)
-        processing = Processing(handle, self, runner=runner, timeout_ms=self._options.processing_timeout_ms)
+        processing = Processing(
+            handle,
+            self,
+            runner=runner,
+            timeout_ms=self._options.processing_timeout_ms,
+            time_limit_ms=lambda: self._time_limit_ms() if self._enforces_time_limit else None,
+        )
         self._processing = processing
         try:
             await processing.run(concurrency)

@@ -48,6 +48,7 @@ class Worker(Protocol):
     inbox: Inbox
     owner: Owner
     decoder: DeliveryDecoder | None
+    time_limit_ms: int | None
 
     @property
     def session_count(self) -> int:
@@ -179,6 +180,7 @@ class Session:
             topics=self._options.topics,
             session_id=self._session_id,
             order=self._options.order,
+            has_time_limit=self._options.has_own_time_limit or self._options.processing_timeout_ms is not None,
         )
         for place in places:
             held = request.held.add(topic=place.topic, topic_id=place.topic_id, partition=place.partition)
@@ -188,6 +190,7 @@ class Session:
 
     def _on_message(self, message: pb.OpenQueueSessionResponse) -> None:
         self.lock_duration_ms = message.lock_duration_ms
+        self._worker.time_limit_ms = message.time_limit_ms or None
         self.is_paused = message.is_paused
         self._metadata_offset = message.metadata_offset
         known = {(stall.topic, stall.partition): stall.reason for stall in self.stalls}

@@ -74,6 +74,8 @@ class Worker:
         self.problem: LogClusterError | None = None
         """For whoever reads next."""
         self.expired_count = 0
+        self.time_limit_ms: int | None = None
+        """Of the queue's policy."""
         self._failure: LogClusterError | None = None
         self._unconfirmed: LogClusterError | None = None
         """The error of all settlements that were pending at the close. It is logged once."""
@@ -454,7 +456,7 @@ class Worker:
     def _give_back_stuck(self, now_ms: int) -> None:
         """Let others have what waits here while the application is busy for long."""
         by_lease: dict[Lease, list[int]] = {}
-        for delivery in self.inbox.take_stuck(now_ms):
+        for delivery in self.inbox.take_stuck(now_ms, has_time_limit=self.time_limit_ms is not None):
             by_lease.setdefault(delivery._lease, []).append(delivery.offset)
         if by_lease:
             self.settle_by_itself(by_lease, RETURN)

@@ -39,6 +39,7 @@ def alter_group_config(request: AlterGroupConfig, image: MetadataImage, partitio
         set_values=values,
         unset_keys=request.unset_keys,
     )
+    image.check_keys(GROUP_CONFIG_KEYS, values)
     names_topic = DEAD_LETTER_TOPIC_KEY in (*values, *request.unset_keys)
     if names_topic and author != image.group_config(group).get(DEAD_LETTER_AUTHOR_KEY):
         changes[DEAD_LETTER_AUTHOR_KEY] = author

@@ -114,6 +114,15 @@ GROUP_CONFIG_KEYS: Final[Mapping[str, GroupConfigKey]] = {
             description="Number of failed deliveries after which queue.end.action applies to a record.",
         ),
         GroupConfigKey(
+            name="queue.delivery.time.limit.ms",
+            field="time_limit_ms",
+            default="0",
+            parse=integer(0, DELAY_MS_MAX),
+            description="How long a delivery may last, in milliseconds, however often its lock is renewed. It then "
+            "fails with the error TimeLimitExceeded. 0 means no limit.",
+            feature_level=5,
+        ),
+        GroupConfigKey(
             name="queue.end.action",
             field="end_action",
             default="dead-letter",

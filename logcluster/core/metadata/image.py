@@ -18,6 +18,7 @@ from typing import Final
 from logcluster.core.metadata.balance_intents import BalanceIntents
 from logcluster.core.metadata.broker_records import changed_broker, registered_broker
 from logcluster.core.metadata.chunked_map import ChunkedMap, ChunkedMapDraft
+from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.expansions import Boundary, Expansion, boundaries_of
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MIN
 from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY, OWNER_KEY, group_config_bytes
@@ -173,10 +174,14 @@ class MetadataImage:
             raise CoordinatorNotAvailable("this broker has not loaded the cluster metadata yet", hint="try again")
 
     def check_topic_keys(self, names: Iterable[str]) -> None:
-        """As `check_feature_level`, for topic settings that are about to be set."""
+        """As `check_keys`, for topic settings."""
+        self.check_keys(CONFIG_KEYS, names)
+
+    def check_keys(self, keys: Mapping[str, ConfigKey], names: Iterable[str]) -> None:
+        """As `check_feature_level`, for settings that are about to be set."""
         for name in names:
-            if name in CONFIG_KEYS and CONFIG_KEYS[name].feature_level > FEATURE_LEVEL_MIN:
-                self.check_feature_level(CONFIG_KEYS[name].feature_level, f"values of {name}")
+            if name in keys and keys[name].feature_level > FEATURE_LEVEL_MIN:
+                self.check_feature_level(keys[name].feature_level, f"values of {name}")
 
     def check_feature_level(self, feature_level: int, what: str) -> None:
         """Refuse a feature that the nodes of the previous release lack, until the cluster has reached its level.

@@ -24,7 +24,9 @@ from logcluster.model.routing.entries import RESOURCE_PREFIXES, is_resource_name
 
 NAMED_QUEUE_PREFIXES: Final = (*RESOURCE_PREFIXES, TOPIC_PREFIX)
 _FIXED_KEY_PREFIXES: Final = ("queue.", "cleanup.policy", "max.message.bytes")
-_FREE_KEYS: Final = frozenset({"queue.paused", "queue.delete.finished", "queue.record.lock.duration.ms"})
+_FREE_KEYS: Final = frozenset(
+    {"queue.paused", "queue.delete.finished", "queue.delivery.time.limit.ms", "queue.record.lock.duration.ms"}
+)
 
 
 def is_named_queue_topic(name: str, config: Mapping[str, str]) -> bool:

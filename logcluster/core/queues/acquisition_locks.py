@@ -206,6 +206,12 @@ class AcquisitionLocks:
             return []
         return sorted([offset for offset, lock in self.held.items() if lock.session is session])
 
+    def acquired_before(self, time_ms: int) -> list[tuple[int, Lock]]:
+        """The held records that were acquired by this time, with their locks, the earliest first."""
+        locks = [lock for _, _, lock in self._locks if lock.open_count and lock.acquired_ms <= time_ms]
+        locks.sort(key=lambda lock: lock.acquired_ms)
+        return [(offset, lock) for lock in locks for offset in lock.offsets if self.held.get(offset) is lock]
+
     def by_delivery_count(self, session_id: str, offsets: Iterable[int]) -> dict[int, list[int]]:
         """Group offsets by their delivery count. Those that the session does not hold are under 0."""
         found: dict[int, list[int]] = {}

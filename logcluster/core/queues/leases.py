@@ -11,6 +11,7 @@ A record that is accepted in an open transaction keeps its lease but has no lock
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
@@ -35,6 +36,14 @@ class Lease(NamedTuple):
     first_delivered_ms: int
 
 
+class Holder(NamedTuple):
+    """A worker that has named itself."""
+
+    worker_id: str
+    process: str
+    has_time_limit: bool
+
+
 class Leases:
     """The leases of one queue partition. `QueuePartitionState` starts them, and ends them at their deadlines.
 
@@ -42,7 +51,7 @@ class Leases:
         key: signs the receipts. It is empty until the first lease, and is stored with that.
     """
 
-    __slots__ = ("_attempts", "_backlog", "_calls", "_counts", "_kept", "_locks", "key")
+    __slots__ = ("_attempts", "_backlog", "_calls", "_counts", "_holders", "_kept", "_locks", "key")
 
     def __init__(
         self, backlog: Backlog, locks: AcquisitionLocks, counts: QueueCounts, *, key: bytes, now_ms: int, wall_ms: int
@@ -56,13 +65,15 @@ class Leases:
         """The offsets that each attempt has leased, for as long as they are."""
         self._calls: dict[int, bytes] = {}
         """The call that started each attempt, while no other call can have shown its leases to a client."""
+        self._holders: dict[int, Holder] = {}
+        """By attempt. They are not stored: a new leader learns them from extensions."""
         stored: dict[LeaseTerm, list[DeliveryHistory]] = {}
         for history in self._kept.values():
             if history.lease is not None:
                 stored.setdefault(history.lease, []).append(history)
         for term, histories in stored.items():
             locked = [history for history in histories if history.transaction is None]
-            self._lock(locked, now_ms, now_ms + _remaining_ms(term, wall_ms))
+            self._lock(locked, _start_ms(term, now_ms, wall_ms), now_ms + _remaining_ms(term, wall_ms))
             self._remember(term, histories)
 
     @property
@@ -80,6 +91,21 @@ class Leases:
 
     def has_attempt(self, attempt: int) -> bool:
         return attempt in self._attempts
+
+    def holder_of(self, offset: int) -> Holder | None:
+        term = self._kept[offset].lease
+        return None if term is None else self._holders.get(term.attempt)
+
+    def set_holder(self, offset: int, holder: Holder) -> None:
+        """Name the worker of a leased record, and of all that were leased with it."""
+        if (term := self._kept[offset].lease) is not None and term.attempt:
+            self._holders[term.attempt] = holder
+
+    def counts_by_holder(self) -> Counter[Holder]:
+        counts = Counter[Holder]()
+        for attempt, holder in self._holders.items():
+            counts[holder] += len(self._attempts[attempt])
+        return counts
 
     def returned_counts(self, leases: Iterable[Lease]) -> list[int]:
         """For each record, how many of its past deliveries were returned unprocessed."""
@@ -158,10 +184,10 @@ class Leases:
         self._remember(term, histories)
         return _describe(histories)
 
-    def _lock(self, histories: Iterable[DeliveryHistory], now_ms: int, deadline_ms: int) -> None:
+    def _lock(self, histories: Iterable[DeliveryHistory], start_ms: int, deadline_ms: int) -> None:
         for ended_count, same in groupby(histories, lambda history: history.delivery_count):
             offsets = [history.offset for history in same]
-            self._locks.give(Lock(self._locks.leases, offsets, ended_count + 1, now_ms, 0, deadline_ms))
+            self._locks.give(Lock(self._locks.leases, offsets, ended_count + 1, start_ms, 0, deadline_ms))
 
     def _remember(self, term: LeaseTerm, histories: Sequence[DeliveryHistory]) -> None:
         if term.attempt:
@@ -173,6 +199,7 @@ class Leases:
             if not self._attempts[attempt]:
                 del self._attempts[attempt]
                 self._calls.pop(attempt, None)
+                self._holders.pop(attempt, None)
 
     def repeat(self, attempt: int, duration_ms: int, now_ms: int, wall_ms: int) -> list[Lease]:
         """Renew and return the leases of a recent attempt that have not ended."""
@@ -191,6 +218,8 @@ class Leases:
                 self._backlog.delivery_states.change(history)
             else:
                 self._renew(history, duration_ms, now_ms, wall_ms)
+            if (lock := self._locks.held.get(history.offset)) is not None:
+                lock.acquired_ms = now_ms  # the time limit must not count the time for which the response was lost
         return _describe(histories)
 
     # Changing and ending.
@@ -216,14 +245,14 @@ class Leases:
         history.lease = history.lease._replace(until_ms=wall_ms + duration_ms, duration_ms=duration_ms)
         self._backlog.delivery_states.change(history)
         if history.transaction is None:
-            self._locks.drop(history.offset)
-            self._lock((history,), now_ms, now_ms + duration_ms)
+            self._lock((history,), self._locks.drop(history.offset).acquired_ms, now_ms + duration_ms)
 
     def resume(self, history: DeliveryHistory, now_ms: int, wall_ms: int) -> None:
         """Lock a record again after its transaction has aborted, for the rest of its lease."""
         assert history.lease is not None
         self._backlog.delivery_states.change(history)
-        self._lock((history,), now_ms, now_ms + _remaining_ms(history.lease, wall_ms))
+        term = history.lease
+        self._lock((history,), _start_ms(term, now_ms, wall_ms), now_ms + _remaining_ms(term, wall_ms))
 
     def _untracked(self, offset: int) -> LeaseOutcome:
         return "finished" if self._backlog.is_passed(offset) and offset not in self._backlog.parked else "expired"
@@ -338,6 +367,11 @@ def _is_current(history: DeliveryHistory, delivery_count: int) -> bool:
 
 def _is_locked(history: DeliveryHistory) -> bool:
     return history.lease is not None and history.transaction is None
+
+
+def _start_ms(term: LeaseTerm, now_ms: int, wall_ms: int) -> int:
+    """When a stored lease began, by the monotonic clock."""
+    return now_ms - max(0, wall_ms - term.started_ms)
 
 
 def _remaining_ms(term: LeaseTerm, wall_ms: int) -> int:

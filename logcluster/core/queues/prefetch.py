@@ -22,5 +22,5 @@ def may_wait(policy: QueuePolicy, kept: Mapping[int, DeliveryHistory], offsets: 
     failure_count_max = policy.failure_count_limit - LOST_ALONE_COUNT
     histories = filter(None, map(kept.get, offsets))
     return allows_prefetch(policy) and not any(
-        [one.lost_count or one.failure_count >= failure_count_max for one in histories]
+        one.lost_count or one.failure_count >= failure_count_max for one in histories
     )

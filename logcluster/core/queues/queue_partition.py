@@ -36,6 +36,7 @@ from logcluster.core.queues.priorities import priorities_for
 from logcluster.core.queues.read_ahead import THROTTLED_COUNT, ReadAhead
 from logcluster.core.queues.refusals import ENDED_OTHERWISE, join_refusals, refusal_of_ended, refusal_of_finished
 from logcluster.core.queues.relayed import LOCK_DURATION_MS, RelayedRecords
+from logcluster.core.queues.time_limits import TimeLimits
 from logcluster.core.queues.transactions import TransactionalAccepts
 from logcluster.core.queues.waiting import WaitingRecords
 from logcluster.model.queues import (
@@ -81,6 +82,7 @@ class QueuePartitionState:
         letters: those of them that become dead letters.
         waiting: the records that wait for a delivery.
         leases: the deliveries without a session.
+        time_limits: the caller has it `enforce` the policy's limit about every second.
         parking: moves records that wait for long to and from `parked`.
     """
 
@@ -157,6 +159,7 @@ class QueuePartitionState:
             random=random,
         )
         self.lease_settlements = LeaseSettlements(*parts, leases=self.leases, failures=self._failures)
+        self.time_limits = TimeLimits(self._backlog, self._locks, leases=self.leases, failures=self._failures)
         self.parked = self._backlog.parked
         self.parking = Parking(self._backlog, self._locks, self._read_ahead, self.ended)
 

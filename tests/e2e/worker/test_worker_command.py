@@ -432,6 +432,17 @@ async def test_a_lost_record_is_no_crash_and_hides_no_usage_error(shop):
 
 
 @long
+async def test_the_time_limit_of_the_queue_replaces_a_process_whose_thread_hangs(shop):
+    await shop.client.admin.alter_group_config(shop.name, {"queue.delivery.time.limit.ms": "1000"})
+    await shop.send(Job("wait", "never"), Job("log", "next"))
+    async with shop.worker("shop:plain") as worker:
+        await worker.sees(r"replacing process 1 \(time limit\)")
+        await worker.sees(r"start next pid \d+ failures 0")
+        [letter] = await shop.letters(1)
+    assert letter.error.startswith("TimeLimitExceeded") and "The job was at" in letter.traceback
+
+
+@long
 async def test_a_time_limit_does_not_fail_prefetched_jobs(shop):
     await shop.send(Job("block", "stuck"), Job("log", "one"), Job("log", "two"))
     async with shop.worker("shop:awaited", "--time-limit", "1s") as worker:

@@ -32,6 +32,7 @@ _TITLES: Final = {
     "queues-paused": "A queue is paused",
     "queues-unknown": "The state of a queue is unknown",
     "queues-log-pinned": "An unfinished record keeps a queue's log on disk",
+    "queues-long-jobs": "A job may be hanging",
     "queues-without-workers": "Jobs are waiting for workers",
     "dead-letters": "Dead letters await a decision",
     "standby": "The standby is not up to date",

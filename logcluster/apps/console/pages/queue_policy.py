@@ -36,6 +36,7 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "Delivery": {
         "queue.record.lock.duration.ms": "Lock duration",
+        "queue.delivery.time.limit.ms": "Time limit",
         "queue.in.flight.max": "Records in flight",
         "queue.order.by.key": "Order by key",
         "queue.priority.max": "Highest priority",

@@ -176,6 +176,20 @@ async def test_locks_are_renewed() -> None:
 
 
 @in_virtual_time
+async def test_renewals_end_at_the_time_limit() -> None:
+    async with ShareBroker(lock_duration_ms=1_000, time_limit_ms=1_000, retry_backoff_ms=0) as broker:
+        broker.produce(b"a")
+        member, other = Member(broker), Member(broker, "m2")
+        await member.fetch()
+        codes = []
+        for _ in range(6):
+            await broker.pass_time(700)
+            codes.append(await member.acknowledge((0, 0, [RENEW]), is_renew_ack=True))
+        assert codes[:4] == [0] * 4 and codes[-1] != 0
+        assert await other.values() == [b"a"]
+
+
+@in_virtual_time
 async def test_a_request_out_of_turn_is_noticed() -> None:
     async with ShareBroker() as broker:
         broker.produce(b"a", b"b")

@@ -10,6 +10,7 @@ from logcluster.apps.console.formats import count, span
 from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueuePartitionFacts
 from logcluster.model.internal_topics import QUEUE_TOPIC
+from logcluster.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 
 PAUSED: Final = "queue.paused"
 BLOCKED_SHOWN_MAX: Final = 3
@@ -44,6 +45,9 @@ def diagnose(facts: QueueFacts, *, paused: bool, needs_consumers: bool = True) -
         offline = count(facts.offline_coordinator_count, "offline partition")
         text = f"`{QUEUE_TOPIC}` has {offline}. Topics whose progress is stored only there are not shown."
         found.append(Finding("Incomplete", "warning", "This page may be incomplete", text))
+    if texts := long_delivery_texts(facts):
+        text = "; ".join([*texts[:BLOCKED_SHOWN_MAX], long_delivery_hint(facts)])
+        found.append(Finding("Long job", "warning", "A job may be hanging", text))
     if paused:
         text = "No records are delivered until it is resumed. Workers can finish those that they hold."
         found.append(Finding("Paused", "warning", "This queue is paused", text))

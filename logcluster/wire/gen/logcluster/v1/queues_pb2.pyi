@@ -120,7 +120,7 @@ class OpenQueueSessionRequest(_message.Message):
     order: Global___QueueOrder.ValueType
     """All workers of a queue must request the same order."""
     has_time_limit: _builtins.bool
-    """The worker fails deliveries that take too long, so its long ones are not reported as stalls."""
+    """The worker fails deliveries that take too long, so its long ones are not reported to operators."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -268,8 +268,8 @@ class QueueStall(_message.Message):
     topic: _builtins.str
     partition: _builtins.int
     reason: _builtins.str
-    """"state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked",
-    "in-flight-limit" or "long-delivery". More values may be added.
+    """"state-unavailable", "read-failed", "dead-letters", "retry-limit", "blocked" or
+    "in-flight-limit". More values may be added.
     """
     message: _builtins.str
     hint: _builtins.str
@@ -715,6 +715,7 @@ class QueuePartitionDescription(_message.Message):
     HAS_RECEIVERS_FIELD_NUMBER: _builtins.int
     CONSUMER_COUNT_FIELD_NUMBER: _builtins.int
     IS_PAUSED_FIELD_NUMBER: _builtins.int
+    LONG_DELIVERY_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     start_offset: _builtins.int
@@ -750,6 +751,10 @@ class QueuePartitionDescription(_message.Message):
     def stall(self) -> Global___QueueStall:
         """Absent if the queue is not stalled."""
 
+    @_builtins.property
+    def long_delivery(self) -> Global___LongDelivery:
+        """The longest delivery, if it has lasted for 15 minutes and no time limit will end it."""
+
     def __init__(
         self,
         *,
@@ -769,10 +774,11 @@ class QueuePartitionDescription(_message.Message):
         has_receivers: _builtins.bool | None = ...,
         consumer_count: _builtins.int | None = ...,
         is_paused: _builtins.bool = ...,
+        long_delivery: Global___LongDelivery | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "_consumer_count", b"_consumer_count", "_has_receivers", b"_has_receivers", "blocked_offset", b"blocked_offset", "consumer_count", b"consumer_count", "error", b"error", "has_receivers", b"has_receivers", "stall", b"stall"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "_consumer_count", b"_consumer_count", "_has_receivers", b"_has_receivers", "blocked_offset", b"blocked_offset", "consumer_count", b"consumer_count", "error", b"error", "has_receivers", b"has_receivers", "long_delivery", b"long_delivery", "stall", b"stall"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "_consumer_count", b"_consumer_count", "_has_receivers", b"_has_receivers", "archiving_count", b"archiving_count", "blocked_offset", b"blocked_offset", "consumer_count", b"consumer_count", "delayed_count", b"delayed_count", "depth", b"depth", "end_offset", b"end_offset", "error", b"error", "has_receivers", b"has_receivers", "in_flight_count", b"in_flight_count", "is_paused", b"is_paused", "leader_id", b"leader_id", "oldest_timestamp_ms", b"oldest_timestamp_ms", "partition", b"partition", "stall", b"stall", "start_offset", b"start_offset", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset", "_consumer_count", b"_consumer_count", "_has_receivers", b"_has_receivers", "archiving_count", b"archiving_count", "blocked_offset", b"blocked_offset", "consumer_count", b"consumer_count", "delayed_count", b"delayed_count", "depth", b"depth", "end_offset", b"end_offset", "error", b"error", "has_receivers", b"has_receivers", "in_flight_count", b"in_flight_count", "is_paused", b"is_paused", "leader_id", b"leader_id", "long_delivery", b"long_delivery", "oldest_timestamp_ms", b"oldest_timestamp_ms", "partition", b"partition", "stall", b"stall", "start_offset", b"start_offset", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__blocked_offset: _TypeAlias = _typing.Literal["blocked_offset"]  # noqa: Y015
     _WhichOneofArgType__blocked_offset: _TypeAlias = _typing.Literal["_blocked_offset", b"_blocked_offset"]  # noqa: Y015
@@ -790,7 +796,38 @@ class QueuePartitionDescription(_message.Message):
 Global___QueuePartitionDescription: _TypeAlias = QueuePartitionDescription  # noqa: Y015
 
 @_typing.final
+class LongDelivery(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OFFSET_FIELD_NUMBER: _builtins.int
+    HELD_MS_FIELD_NUMBER: _builtins.int
+    SESSION_ID_FIELD_NUMBER: _builtins.int
+    CLIENT_ID_FIELD_NUMBER: _builtins.int
+    offset: _builtins.int
+    held_ms: _builtins.int
+    session_id: _builtins.str
+    """As in QueueSessionDescription."""
+    client_id: _builtins.str
+    def __init__(
+        self,
+        *,
+        offset: _builtins.int = ...,
+        held_ms: _builtins.int = ...,
+        session_id: _builtins.str = ...,
+        client_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "held_ms", b"held_ms", "offset", b"offset", "session_id", b"session_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LongDelivery: _TypeAlias = LongDelivery  # noqa: Y015
+
+@_typing.final
 class QueueSessionDescription(_message.Message):
+    """A worker. For one of MessagingService, `session_id` and `client_id` are its ID and its process."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     SESSION_ID_FIELD_NUMBER: _builtins.int
