@@ -336,7 +336,7 @@ describe("a transaction", SUITE, () => {
     const subscription = await broker.client.subscribe("t", string, GROUP);
     for (let i = 0; i < 2; i++) {
       assert.equal((await subscription.receive(2))?.[0]?.offset, 0n);
-      await assert.rejects(subscription.transact([output("u", json(), 1n)]), { name: "InvalidRecord" });
+      await assert.rejects(subscription.transact([output("u", json(), Symbol())]), { name: "InvalidRecord" });
     }
     assert.ok(await subscription.transact([]));
     assert.equal((await subscription.receive())?.[0]?.offset, 2n);
