@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final, get_args, get_origin
 
 import msgspec
@@ -12,6 +13,7 @@ from typing_extensions import is_typeddict
 
 from logcluster.codecs.fidelity import Shape
 from logcluster.codecs.forms import alternatives, is_pydantic, type_name
+from logcluster.codecs.large_integers import exact_decoder
 from logcluster.codecs.numbers import NULL, non_finite_in
 from logcluster.codecs.protocols import Codec
 
@@ -32,14 +34,17 @@ class MsgspecCodec:
         self._check = _instance_check(form)
         self._shape = Shape(form)
         self._encode = msgspec.json.Encoder().encode
-        self.decode: Callable[[bytes], Any] = msgspec.json.Decoder(form).decode
+        self._decode: Callable[[bytes], Any] = msgspec.json.Decoder(form).decode
+        self.decode = self._decode
+        if any(isinstance(part, msgspec.inspect.FloatType) for part in _parts(msgspec.inspect.type_info(form), set())):
+            self.decode = exact_decoder(self._decode, partial(msgspec.to_builtins, str_keys=True, enc_hook=_opaque))
 
     def encode(self, value: Any, /) -> bytes:
         self._check(value)
         data = self._encode(value)
         check_finite(value, data)
         # Neither a dataclass nor the encoder checks fields, and readers would refuse the record.
-        read = self.decode(data)
+        read = self._decode(data)
         # Equality suffices, because msgspec has no unions whose members are written alike.
         if type(read) is not type(value) or read != value:
             self._shape.check(value, read)

@@ -10,6 +10,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from logcluster.codecs.fidelity import Shape
 from logcluster.codecs.forms import type_name
+from logcluster.codecs.large_integers import exact_decoder
 from logcluster.codecs.numbers import NULL, non_finite_in
 from logcluster.codecs.pydantic_schemas import (
     MASK,
@@ -56,7 +57,10 @@ class PydanticCodec:
         )
         self._check = check
         self._shape = Shape(form)
-        self.decode: Callable[[bytes], Any] = reading_validator(self._adapter).validate_json
+        self._decode: Callable[[bytes], Any] = reading_validator(self._adapter).validate_json
+        self.decode = exact_decoder(
+            self._decode, partial(self._adapter.dump_python, mode="json", by_alias=True, warnings=False)
+        )
 
     def encode(self, value: Any, /) -> bytes:
         self._check(value)
@@ -67,7 +71,7 @@ class PydanticCodec:
                 raise
             raise ValueError(f"a `bytes` field is not UTF-8 text; {_BYTES_HINT}") from error
         try:
-            read = self.decode(data)
+            read = self._decode(data)
         except ValidationError as error:
             reasons = (f"{'.'.join(map(str, one['loc'])) or 'the value'}: {one['msg']}" for one in error.errors()[:5])
             raise ValueError(f"the value could not be read back from its JSON: {'; '.join(reasons)}") from None
