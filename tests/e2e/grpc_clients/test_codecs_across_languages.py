@@ -91,13 +91,12 @@ def program(language):
 
 
 def message_classes(folder, *, is_moved=False):
-    """Order and Order.Line. If they are moved, another message precedes them in their file."""
+    """Order and Order.Line. If they are moved, Refund precedes them in their file."""
     options = "--include_imports", f"--descriptor_set_out={folder}/descriptors"
     subprocess.run([*PROTOC, *options], cwd=ROOT, check=True)
     pool = descriptor_pool.DescriptorPool()
     for file in FileDescriptorSet.FromString((folder / "descriptors").read_bytes()).file:
         if is_moved and file.name == "shop/order.proto":
-            file.message_type.add(name="Refund")
             file.message_type.reverse()
         pool.Add(file)
     return [message_factory.GetMessageClass(pool.FindMessageTypeByName(f"shop.{n}")) for n in ("Order", "Order.Line")]
