@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
+from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
@@ -214,7 +215,8 @@ class ProduceHandler:
     def take(self, call: ProduceCall, batch: IncomingBatch, target: Target) -> None:
         """Add an authorized batch to this round, or queue it until its records are validated."""
         partition, header_filter, is_compacted, _ = target
-        replica = partition.require_leader(batch.leader_epoch).replica
+        leadership = partition.require_leader(batch.leader_epoch)
+        replica = leadership.replica
         batch.acks_all = acks_all = not replica.config.leader_acks_enable if call.acks_all is None else call.acks_all
         if not acks_all and self._may_be_replaced(partition.topic_id_partition):
             raise NotLeaderOrFollower("the leader is cut off from the other brokers, and would lose the records")
@@ -232,7 +234,7 @@ class ProduceHandler:
                 check_transactional(header, call.transactional_id, acks_all=acks_all)
                 self._access.check(call.caller, _WRITE_TRANSACTIONAL_ID, call.transactional_id)
             if batch.partition_count:
-                self._check_partition_count(batch, replica)
+                self._check_partition_count(batch, leadership)
             producer_id = header.producer_id
             rest = self._check(batch, replica, is_new)
         else:
@@ -264,8 +266,9 @@ class ProduceHandler:
             )
         call.count += 1
 
-    def _check_partition_count(self, batch: IncomingBatch, replica: Replica) -> None:
+    def _check_partition_count(self, batch: IncomingBatch, leadership: Leadership) -> None:
         """Refuse keys that were mapped for the other side of a boundary. The append checks the epoch again."""
+        replica = leadership.replica
         topic = self._image().topics.get(replica.topic_id)
         if topic is None or not topic.expansions or batch.leader_epoch is None:
             return
@@ -274,6 +277,9 @@ class ProduceHandler:
             # `holds` raises for a stale epoch or sequence: a late attempt of a `Send` must not be mapped again. In a
             # transaction, that error would be reported to the coordinator.
             if not (_is_retry(batch, replica) if is_transactional else replica.holds(batch.header)):
+                # ablation misrouted-after-truncation: False
+                if not (is_transactional or leadership.state.is_followed):
+                    raise LeaderNotAvailable("a follower that may become the leader may still have an earlier attempt")
                 raise FencedLeaderEpoch(
                     f"topic {topic.name!r} has more than {batch.partition_count} partitions, so its keys have moved",
                     outdated_count=batch.partition_count,

@@ -226,6 +226,11 @@ class LeaderState:
         """The followers that a clean election can choose. Below the minimum ISR, any may be eligible."""
         return list(self._remotes) if self.is_under_min else [remote.broker_id for remote in self._in_sync_remotes]
 
+    @property
+    def is_followed(self) -> bool:
+        """Whether every electable follower has subscribed in this epoch, and so has cut off what this log lacks."""
+        return all(self._remotes[broker_id].broker_epoch is not None for broker_id in self.electable_followers)
+
     def replicas_lacking_deletion(self, offset: int, *, includes_eligible: bool = True) -> list[int]:
         """The followers that could lead or serve readers, and have not confirmed a deletion.
 
