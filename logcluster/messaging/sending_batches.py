@@ -155,7 +155,9 @@ class BatchSending:
             return Writer(caller, token.producer_id, token.producer_epoch, partition_count=count)
 
         sequences = {partition: entry.token.sequence for partition, entry in appended.items()}
-        appender = Appender(self._backend, topic, writer_of, sequences, deadline_ms=deadline_ms)
+        # Its requests time out before the response, which then tells an unreachable leader from a waiting one.
+        margin_ms = min(2 * LEADER_RESPONSE_MS, (deadline_ms - self._backend.clock.monotonic_ms()) // 4)
+        appender = Appender(self._backend, topic, writer_of, sequences, deadline_ms=deadline_ms - margin_ms)
         async with TaskScope("send-batches") as scope:
             if appended:
                 batches = {partition: [entry.batch] for partition, entry in appended.items()}
@@ -166,8 +168,7 @@ class BatchSending:
                 unpacked.sort(key=lambda entry: topic.partitions[entry.lane.partition].leader_id is None)
                 unpack = partial(self._unpack, caller, topic, progress, deadline_ms)
                 scope.spawn(fan_out(unpack, unpacked, limit=_UNPACKED_AT_ONCE_MAX), name="unpack")
-            # A request that times out shows that its leader is unreachable.
-            await self._wait_to_respond(topic, entries, progress, deadline_ms + LEADER_RESPONSE_MS + 10)
+            await self._wait_to_respond(topic, entries, progress, deadline_ms)
         return max(appender.throttle_ms, self._quotas.producer_wait_ms(caller) if unpacked else 0)
 
     async def _unpack(
@@ -219,7 +220,7 @@ def _entries_of(request: pb.SendBatchesRequest, *, now_ms: int) -> list[_Entry]:
         if sent.abandoned_count < 0:
             raise InvalidRequest(f"abandoned_count must not be negative, but is {sent.abandoned_count}")
         token = decode_lane_token(sent.lane_token, lane) if sent.lane_token else first_token
-        # ablation lane-epoch-after-giving-up: token
+        # ablation messaging-lane-epoch-after-giving-up: token
         token = token.after_unstored(sent.abandoned_count)
         has_times = records.HasField("base_timestamp_ms")
         times = (records.base_timestamp_ms, records.max_timestamp_ms) if has_times else (now_ms, now_ms)
@@ -244,7 +245,7 @@ def _screen(entry: _Entry, topic: TopicImage) -> None:
     if (error := _contradiction(entry, encoded)) is not None:
         entry.refuse(error)
     # Only the leader knows whether an earlier attempt has stored the records.
-    # ablation retried-batch-stays: is_outdated
+    # ablation messaging-retried-batch-stays: is_outdated
     elif is_outdated and not sent.is_retry:
         entry.is_returned = True
     elif sent.partition >= len(topic.partitions):

@@ -25,6 +25,20 @@ ABLATIONS: Final = (
         expected=frozenset({"lost-write", "unseen", "offset-reassigned", "inconsistent-offsets", "messaging-refused"}),
     ),
     _ablation(
+        name="messaging-lane-epoch-after-giving-up",
+        safeguard="a lane whose client has given up on a batch continues in a new epoch",
+        promise="P1",
+        source="KIP-360: new records must not reuse the sequences of a batch whose outcome is unknown",
+        expected=frozenset({"lost-write", "unseen", "offset-reassigned", "inconsistent-offsets", "messaging-refused"}),
+    ),
+    _ablation(
+        name="messaging-retried-batch-stays",
+        safeguard="only its leader declares a retried batch misrouted",
+        promise="P4",
+        source="a response that is lost while partitions are added",
+        expected=frozenset({"duplicate"}),
+    ),
+    _ablation(
         name="messaging-commit-acknowledged",
         safeguard="a subscription commits what its client has acknowledged, not what it has sent",
         promise="P6",

@@ -16,7 +16,13 @@ pytestmark = pytest.mark.timeout(600)
 def test_messaging_seeds_pass(seed: int) -> None:
     result = run_seed(RunOptions(seed=seed, messaging=True, duration_ms=DURATION_MS))
     assert [str(finding) for finding in result.findings] == []
-    for name in ("sent.stored", "settled.acknowledge", "app-stream-pipeline.committed", "app-queue-pipeline.committed"):
+    for name in (
+        "sent.Sender",
+        "sent.BatchSender",
+        "settled.acknowledge",
+        "app-stream-pipeline.committed",
+        "app-queue-pipeline.committed",
+    ):
         assert result.statistics[f"messaging.{name}"]
 
 

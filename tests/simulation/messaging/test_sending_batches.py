@@ -15,7 +15,8 @@ from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.limits import SEQUENCE_MAX
 from logcluster.model.rights import PRODUCER_BYTE_RATE, QuotaKey
 from logcluster.sim.workload.messaging.batch_sender import BatchSender, encode_records
-from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
+from logcluster.wire.gen.logcluster.v1 import admin_pb2, messaging_pb2 as pb
+from logcluster.wire.gen.logcluster.v1.admin_pb2_grpc import AdminServiceStub
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import (
     BATCH_OUTCOME_FAILED as FAILED,
     BATCH_OUTCOME_MISROUTED as MISROUTED,
@@ -78,7 +79,6 @@ async def test_a_retry_through_another_broker_stores_nothing_twice(teams, via):
     assert await teams.values("t") == [b"a", b"b"] * 3
 
 
-@pytest.mark.fails_without("lane-epoch-after-giving-up")
 @with_topic(brokers=1)
 async def test_abandoned_batches_neither_swallow_nor_follow_later_ones(teams, via):
     token = await open_token(via[0])
@@ -136,7 +136,6 @@ async def test_a_producer_continues_in_a_recreated_topic_with_another_id(teams, 
     assert (await send(via[0], token, batch(b"new", after=retried))).base_offset == 9
 
 
-@pytest.mark.fails_without("retried-batch-stays")
 @with_topic(2)
 async def test_only_a_batch_that_no_attempt_has_stored_is_misrouted(teams, via):
     token = await open_token(via[0])
@@ -150,6 +149,33 @@ async def test_only_a_batch_that_no_attempt_has_stored_is_misrouted(teams, via):
     assert [result.outcome for result in response.results] == [STORED, MISROUTED]
     assert response.layout.partition_count == 3
     assert await teams.values("t") == [b"0"]
+
+
+@pytest.mark.fails_without("misrouted-after-truncation")
+@with_topic(brokers=5)
+async def test_a_batch_is_not_misrouted_while_a_follower_that_may_become_leader_has_it(teams, via):
+    await teams.root.admin.delete_topic("t")
+    world, entry = teams.world, (await teams.root.admin.describe_cluster()).controller_id
+    first, second, third, _ = (n for n in teams.nodes if n != entry)
+    await teams.root.admin.create_topic("t", assignments=[[first, second, third]])
+    token, sent = await open_token(via[entry]), batch(b"once")
+    await world.sleep_ms(200)
+    for source, target in ((first, second), (second, third)):
+        world.cut(teams.nodes[source].process.name, teams.nodes[target].process.name)
+    assert (await send(via[entry], token, sent, timeout_ms=1_000)).outcome == PENDING
+    teams.nodes[first].process.pause()
+    await teams.wait(lambda: leader_of(teams, entry) == second)
+    growth = admin_pb2.CreatePartitionsRequest(
+        topic="t", partitions=2, assignments=[{"broker_ids": [entry, second, third]}]
+    )
+    await AdminServiceStub(via[entry]._channel).CreatePartitions(growth, timeout=1)
+    sent.is_retry = True
+    assert (await send(via[entry], token, sent, timeout_ms=100)).outcome == PENDING
+    assert teams.nodes[third].node.replicas.partition("t", 0).log.log_end_offset == 1
+    world.heal_all()
+    assert (await send(via[entry], token, sent)).outcome == MISROUTED
+    assert teams.nodes[third].node.replicas.partition("t", 0).log.log_end_offset == 0
+    teams.nodes[first].process.resume()
 
 
 @with_topic(2, brokers=1, max_message_bytes=100_000)

@@ -55,7 +55,7 @@ class BatchSender:
         self._layout = self._latest_layout = pb.TopicLayout()
         self._lanes: defaultdict[Lane, _LaneState] = defaultdict(_LaneState)
         self._is_misrouted = False
-        self._keyless_turn = self._failure_count = 0
+        self._keyless_partition = self._failure_count = 0
         self._records: Sequence[pb.OutgoingRecord] = ()
         self._results: dict[int, Stored | LogClusterError] = {}
 
@@ -70,6 +70,7 @@ class BatchSender:
                 return [error] * len(records)
             self._token, self._latest_layout = opened.token, opened.layout
         self._records, self._results = records, {}
+        self._keyless_partition = (self._keyless_partition + 1) % self._latest_layout.partition_count
         self._assign()
         while len(self._results) < len(records):
             pending = [lane for lane in lanes if lane.batch is not None]
@@ -87,13 +88,12 @@ class BatchSender:
     def _assign(self) -> None:
         """Adopt the latest layout, and assign all records without a result. No batch may be outstanding."""
         self._layout, self._is_misrouted = self._latest_layout, False
-        self._keyless_turn += 1
         key_hash, count = PARTITIONERS[self._layout.partitioner], self._layout.partition_count
         for lane in self._lanes.values():
             lane.waiting.clear()
         for index, record in enumerate(self._records):
             if index not in self._results:
-                partition = (key_hash(record.key) if record.HasField("key") else self._keyless_turn) % count
+                partition = (key_hash(record.key) if record.HasField("key") else self._keyless_partition) % count
                 partition = record.partition if record.HasField("partition") else partition
                 self._lanes[Lane(partition, bool(record.deliver_at_ms))].waiting.append(index)
 

@@ -1,4 +1,4 @@
-"""Producers that call Send."""
+"""Producers that call Send or SendBatches."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from logcluster.check.placement import UNKNOWN_PARTITION
 from logcluster.model.errors import LogClusterError, MessageTooLarge
 from logcluster.model.hashing import murmur2
 from logcluster.sim.workload.messaging.actor import MessagingActor
+from logcluster.sim.workload.messaging.batch_sender import BatchSender
 from logcluster.sim.workload.messaging.book import EVENTS
 from logcluster.sim.workload.messaging.client import MessagingClient, Sender
 from logcluster.sim.workload.producing import KEYS
@@ -22,15 +23,17 @@ BATCH_BYTES_MAX: Final = 2_048
 class SendingActor(MessagingActor):
     """Sends until a whole request has been confirmed after the faults."""
 
+    sender_type: type[Sender | BatchSender] = Sender
+
     async def use(self, client: MessagingClient) -> None:
-        sender = Sender(client, EVENTS)
+        sender = self.sender_type(client, EVENTS)
         while not self.is_stopping:
             await client.clock.sleep_ms(self.pause_ms(250))
             was_calm = self.book.is_calm
             records = dict(self._draw(sender, client.clock.now_ms()) for _ in range(self.rng.choice((1, 1, 2, 5, 16))))
             self.is_stopping = await self._send(sender, records) and was_calm
 
-    def _draw(self, sender: Sender, now_ms: int) -> tuple[str, pb.OutgoingRecord]:
+    def _draw(self, sender: Sender | BatchSender, now_ms: int) -> tuple[str, pb.OutgoingRecord]:
         rng, book = self.rng, self.book
         self._number += 1
         value, key = f"{self.name}-{self._number}", rng.choice((*KEYS[:5], None, None))
@@ -56,7 +59,7 @@ class SendingActor(MessagingActor):
         """Whether added partitions move its key. It then keeps only the order of that key."""
         return len(self.book.partitions.get(value, ())) > 1
 
-    async def _send(self, sender: Sender, records: dict[str, pb.OutgoingRecord]) -> bool:
+    async def _send(self, sender: Sender | BatchSender, records: dict[str, pb.OutgoingRecord]) -> bool:
         # A delayed record has a voice of its own, because later records overtake it.
         voices = {value: self.voice() if one.deliver_at_ms else self._voice for value, one in records.items()}
         sends = {
@@ -74,4 +77,11 @@ class SendingActor(MessagingActor):
             voices[value].ok(sends[value], [key_of(EVENTS, result.partition), offset, value])
             self.book.confirmed.append(value)
             self.ledger.count("messaging.sent", "delayed" if offset is None else "stored")
+            self.ledger.count("messaging.sent", type(sender).__name__)
         return not any(isinstance(result, LogClusterError) for result in results)
+
+
+class BatchSendingActor(SendingActor):
+    """Encodes its own batches, as the libraries do."""
+
+    sender_type = BatchSender

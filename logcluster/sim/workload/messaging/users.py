@@ -14,6 +14,7 @@ from logcluster.node import security
 from logcluster.rpc.credentials import PasswordCredentials
 from logcluster.runtime.entropy import SeededEntropy, SystemEntropy
 from logcluster.sim.workload.messaging.actor import MessagingActor
+from logcluster.sim.workload.messaging.batch_sender import BatchSender
 from logcluster.sim.workload.messaging.book import EVENTS, RESULTS, WORKERS
 from logcluster.sim.workload.messaging.client import MessagingClient, Sender, Stored, Transactor
 from logcluster.sim.workload.messaging.subscription import Subscription
@@ -60,7 +61,7 @@ class GuestActor(MessagingActor):
 
     async def use(self, client: MessagingClient) -> None:
         await client.clock.sleep_ms(self.pause_ms(400))
-        method = self.rng.choice(("Send", "Subscribe", "Receive", "Transact"))
+        method = self.rng.choice(("Send", "SendBatches", "Subscribe", "Receive", "Transact"))
         with suppress(LogClusterError):
             if await self._succeeds(client, method):
                 self.report("messaging-unauthorized", f"{method} has succeeded at node {client.broker_id}")
@@ -68,8 +69,9 @@ class GuestActor(MessagingActor):
 
     async def _succeeds(self, client: MessagingClient, method: str) -> bool:
         records = [pb.OutgoingRecord(value=encode(self.name))]
-        if method == "Send":
-            return isinstance((await Sender(client, EVENTS).send(records))[0], Stored)
+        if method in {"Send", "SendBatches"}:
+            sender = Sender(client, EVENTS) if method == "Send" else BatchSender(client, EVENTS)
+            return isinstance((await sender.send(records))[0], Stored)
         if method == "Subscribe":
             return bool(await Subscription(client, EVENTS).take())
         if method == "Receive":

@@ -26,7 +26,7 @@ from logcluster.sim.workload.messaging.native import (
     LateMemberActor,
     PythonMemberActor,
 )
-from logcluster.sim.workload.messaging.sending import BATCH_BYTES_MAX, SendingActor
+from logcluster.sim.workload.messaging.sending import BATCH_BYTES_MAX, BatchSendingActor, SendingActor
 from logcluster.sim.workload.messaging.subscribing import MemberActor, StreamPipelineActor, TailingActor
 from logcluster.sim.workload.messaging.working import QueuePipelineActor, WorkerActor
 from logcluster.sim.workload.options import TopicOptions
@@ -68,7 +68,8 @@ class MessagingWorkload:
 
     def _draw_roles(self) -> Iterator[tuple[str, type[BookActor], int]]:
         rng = self._rng
-        yield "sender", SendingActor, 2
+        yield "sender", SendingActor, 1
+        yield "batcher", BatchSendingActor, 2
         yield "grower", GrowingActor, 1
         yield "guest", users.GuestActor, self._has_users
         yield "tail", TailingActor, rng.choice((0, 1))
