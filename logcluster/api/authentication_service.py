@@ -167,7 +167,8 @@ def judge_grpc_calls(callers: GrpcCallers, authenticator: Authenticator) -> None
     callers.authorize = partial(authorized, authenticator)
 
     def is_welcome(caller: Caller) -> errors.AuthenticationFailed | None:
-        is_out = caller.principal in authenticator.outdated_users
+        epoch = caller.credentials_epoch
+        is_out = epoch is not None and not authenticator.accepts(caller.principal, epoch)
         return errors.AuthenticationFailed(AUTHENTICATE_AGAIN) if is_out else None
 
     authenticator.on_change(lambda: callers.end_calls(is_welcome, grace_ms=DISMISSAL_GRACE_MS))
@@ -200,7 +201,8 @@ async def authorized(authenticator: Authenticator, authorization: str, caller: C
             identity = await authenticator.verify_token(value.strip(), peer)
         case _:
             raise errors.AuthenticationFailed("the `authorization` scheme must be Session, Basic or Bearer")
-    return authenticator.caller(identity, peer, caller.client_id)
+    epoch = identity.credentials_epoch if identity.is_user else None
+    return authenticator.caller(identity, peer, caller.client_id)._replace(credentials_epoch=epoch)
 
 
 def _name_and_password(encoded: str) -> tuple[str, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import grpc
@@ -25,11 +26,13 @@ class RightsServicer(change_servicer(RIGHTS_SERVICE)):  # type: ignore[misc]
     Args:
         changes: applies changes.
         rights: reads the current users, ACLs, quotas and blocked certificates.
+        now_ms: returns the cluster time.
     """
 
-    def __init__(self, changes: AdminRequests, rights: RightsRequests) -> None:
+    def __init__(self, changes: AdminRequests, rights: RightsRequests, now_ms: Callable[[], int]) -> None:
         super().__init__(changes)
         self._rights = rights
+        self._now_ms = now_ms
 
     async def DescribeUsers(  # noqa: N802
         self, request: pb.DescribeUsersRequest, context: Context
@@ -43,7 +46,9 @@ class RightsServicer(change_servicer(RIGHTS_SERVICE)):  # type: ignore[misc]
         for name in request.names:
             if name not in users:
                 raise UserNotFound(f"user {name!r} does not exist")
-        return pb.DescribeUsersResponse(users=[_user(users[name]) for name in sorted({*request.names} or users)])
+        now_ms, has_salts = self._now_ms(), self._rights.keeps_old_passwords
+        names = sorted({*request.names} or users)
+        return pb.DescribeUsersResponse(users=[_user(users[name], now_ms, has_salts=has_salts) for name in names])
 
     async def DescribeAcls(  # noqa: N802
         self, request: pb.DescribeAclsRequest, context: Context
@@ -84,14 +89,18 @@ class RightsServicer(change_servicer(RIGHTS_SERVICE)):  # type: ignore[misc]
         )
 
 
-def _user(user: User) -> pb.UserDescription:
+def _user(user: User, now_ms: int, *, has_salts: bool) -> pb.UserDescription:
+    old = user.valid_old_password(now_ms)
     return pb.UserDescription(
         name=user.name,
         mechanisms=[
-            pb.UserMechanism(mechanism=verifier.mechanism, iterations=verifier.iterations)
+            pb.UserMechanism(
+                mechanism=verifier.mechanism, iterations=verifier.iterations, salt=verifier.salt if has_salts else b""
+            )
             for verifier in user.verifiers
         ],
         is_super=user.is_super,
         roles=user.roles,
         access_keys=[pb.AccessKeyDescription(key_id=key.key_id, created_ms=key.created_ms) for key in user.access_keys],
+        old_password_until_ms=0 if old is None else old.until_ms,
     )

@@ -30,6 +30,8 @@ class Caller(NamedTuple):
     """Those that its token names; roles of users stand in the metadata."""
     is_external: bool = False
     """It connected to an external port, so it is given external addresses and cannot act as a node."""
+    credentials_epoch: int | None = None
+    """Of the password with which a gRPC call was made. The call ends with that password."""
 
 
 NOBODY: Final = Caller(principal=ANONYMOUS, listener="", address="", client_id="")

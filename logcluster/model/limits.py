@@ -173,6 +173,8 @@ QUOTAS_MAX: Final = 10_000
 QUOTAS_PER_REQUEST_MAX: Final = 1_000
 BLOCKED_CERTIFICATES_MAX: Final = 10_000
 CERTIFICATES_PER_REQUEST_MAX: Final = 1_000
+OLD_PASSWORD_MS_MAX: Final = 30 * 24 * 60 * 60 * 1000
+"""How long a replaced password may stay valid."""
 SCRAM_ITERATIONS_MIN: Final = 4_096
 SCRAM_ITERATIONS_MAX: Final = 100_000
 """A client computes them when it logs in: about 0.1 s. Kafka accepts 16,384."""

@@ -216,6 +216,17 @@ class NewAccessKey:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class OldPassword:
+    """A user's previous password. It is kept after its end, so that a client that still sends it is not a guesser."""
+
+    verifiers: tuple[ScramVerifier, ...]
+    """They have the salts and iterations of the present ones."""
+    until_ms: int
+    """The cluster time at which it ends."""
+    credentials_epoch: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class User:
     """A named user. Principals from certificates and tokens may have an entry, but do not need one."""
 
@@ -230,6 +241,11 @@ class User:
     """Increases when the verifiers change, so that clients with the old password must authenticate again."""
     access_keys: tuple[AccessKey, ...] = ()
     """The oldest first."""
+    old_password: OldPassword | None = None
+
+    def valid_old_password(self, time_ms: int) -> OldPassword | None:
+        """The previous password, if it has not ended by this time."""
+        return self.old_password if self.old_password is not None and time_ms < self.old_password.until_ms else None
 
 
 class QuotaKey(NamedTuple):

@@ -80,7 +80,7 @@ class ClusterServices(Component):
         )
         replicas = ReplicaRequests(context.hosted, access=access)
         self._admin = AdminServicer(context.admin, broker_id=context.node_id, replicas=replicas)
-        self._rights = RightsServicer(context.admin, RightsRequests(context.image, access=access))
+        self._rights = RightsServicer(context.admin, RightsRequests(context.image, access=access), context.clock.now_ms)
 
     def add_services(self, server: RpcServer) -> None:
         server.add_public(metadata_pb2_grpc.add_MetadataServiceServicer_to_server, self._metadata)

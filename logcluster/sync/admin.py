@@ -648,18 +648,21 @@ class BlockingAdmin(Blocking, of=_Admin):
         """
         return self._wait(self._target.create_user(name, password, superuser=superuser, roles=roles))
 
-    def set_password(self, name: str, password: str) -> None:
-        """Change the password of a user. Clients that used the old password must authenticate again.
+    def set_password(self, name: str, password: str, *, keep_old_ms: int = 0) -> None:
+        """Change the password of a user. When the old password ends, its clients must authenticate again.
 
         Args:
             name: The user name.
             password: The new password.
+            keep_old_ms: How long the old password stays valid too, in milliseconds: at most 30 days. By default, it ends
+                at once. A password that an earlier change has kept ends in any case.
 
         Raises:
             UserNotFound: The user does not exist.
             UnacceptableCredential: The password is invalid.
+            UnsupportedVersion: `keep_old_ms` was given, and the cluster is not at feature level 5.
         """
-        self._wait(self._target.set_password(name, password))
+        self._wait(self._target.set_password(name, password, keep_old_ms=keep_old_ms))
 
     def alter_user(
         self,

@@ -17,6 +17,7 @@ from logcluster.model.rights import (
     QuotaKey,
     ResourceType,
     ScramVerifier,
+    User,
 )
 from logcluster.model.rights_checks import canonical_address
 from logcluster.wire.gen.logcluster.v1 import rights_pb2 as pb
@@ -34,6 +35,20 @@ def access_keys_to_pb(keys: Iterable[AccessKey]) -> list[pb.SealedAccessKey]:
 def access_keys_from_pb(messages: Iterable[pb.SealedAccessKey]) -> tuple[AccessKey, ...]:
     """From an import."""
     return tuple(AccessKey(key_id=key.key_id, created_ms=key.created_ms, seals=tuple(key.seals)) for key in messages)
+
+
+def user_to_pb(user: User) -> pb.CreateUserRequest:
+    """For a creation or an import."""
+    old = user.old_password
+    return pb.CreateUserRequest(
+        name=user.name,
+        verifiers=verifiers_to_pb(user.verifiers),
+        is_super=user.is_super,
+        roles=user.roles,
+        access_keys=access_keys_to_pb(user.access_keys),
+        old_verifiers=verifiers_to_pb(old.verifiers if old else ()),
+        old_password_until_ms=old.until_ms if old else 0,
+    )
 
 
 def verifiers_to_pb(verifiers: Iterable[ScramVerifier]) -> list[pb.ScramVerifier]:

@@ -18,6 +18,7 @@ from logcluster.model.rights import (
     AccessKey,
     Acl,
     AclOperation,
+    OldPassword,
     PatternType,
     Permission,
     QuotaKey,
@@ -50,20 +51,9 @@ def rights_record_to_pb(record: RightsRecord) -> pb.MetadataRecord:
 
 
 def _user_to_pb(user: User) -> pb.UserRecord:
-    return pb.UserRecord(
+    message = pb.UserRecord(
         name=user.name,
-        verifiers=[
-            pb.ScramVerifierRecord(
-                mechanism=verifier.mechanism,
-                salt=verifier.salt,
-                iterations=verifier.iterations,
-                stored_key=verifier.stored_key,
-                server_key=verifier.server_key,
-                verbatim_stored_key=verifier.verbatim_stored_key,
-                verbatim_server_key=verifier.verbatim_server_key,
-            )
-            for verifier in user.verifiers
-        ],
+        verifiers=map(_verifier_to_pb, user.verifiers),
         is_super=user.is_super,
         roles=user.roles,
         credentials_epoch=user.credentials_epoch,
@@ -72,25 +62,29 @@ def _user_to_pb(user: User) -> pb.UserRecord:
             for key in user.access_keys
         ],
     )
+    if (old := user.old_password) is not None:
+        message.old_password.verifiers.extend(map(_verifier_to_pb, old.verifiers))
+        message.old_password.credentials_epoch, message.old_password.until_ms = old.credentials_epoch, old.until_ms
+    return message
+
+
+def _verifier_to_pb(verifier: ScramVerifier) -> pb.ScramVerifierRecord:
+    return pb.ScramVerifierRecord(
+        mechanism=verifier.mechanism,
+        salt=verifier.salt,
+        iterations=verifier.iterations,
+        stored_key=verifier.stored_key,
+        server_key=verifier.server_key,
+        verbatim_stored_key=verifier.verbatim_stored_key,
+        verbatim_server_key=verifier.verbatim_server_key,
+    )
 
 
 def _user_from_pb(message: pb.UserRecord) -> UserRecord:
-    verifiers = tuple(
-        ScramVerifier(
-            mechanism=verifier.mechanism,
-            salt=verifier.salt,
-            iterations=verifier.iterations,
-            stored_key=verifier.stored_key,
-            server_key=verifier.server_key,
-            verbatim_stored_key=verifier.verbatim_stored_key,
-            verbatim_server_key=verifier.verbatim_server_key,
-        )
-        for verifier in message.verifiers
-    )
     return UserRecord(
         user=User(
             name=message.name,
-            verifiers=verifiers,
+            verifiers=tuple(map(_verifier_from_pb, message.verifiers)),
             is_super=message.is_super,
             roles=tuple(message.roles),
             credentials_epoch=message.credentials_epoch,
@@ -98,7 +92,25 @@ def _user_from_pb(message: pb.UserRecord) -> UserRecord:
                 AccessKey(key_id=key.key_id, created_ms=key.created_ms, seals=tuple(key.seals))
                 for key in message.access_keys
             ),
+            old_password=_old_password_from_pb(message.old_password) if message.HasField("old_password") else None,
         )
+    )
+
+
+def _old_password_from_pb(message: pb.OldPasswordRecord) -> OldPassword:
+    verifiers = tuple(map(_verifier_from_pb, message.verifiers))
+    return OldPassword(verifiers=verifiers, until_ms=message.until_ms, credentials_epoch=message.credentials_epoch)
+
+
+def _verifier_from_pb(message: pb.ScramVerifierRecord) -> ScramVerifier:
+    return ScramVerifier(
+        mechanism=message.mechanism,
+        salt=message.salt,
+        iterations=message.iterations,
+        stored_key=message.stored_key,
+        server_key=message.server_key,
+        verbatim_stored_key=message.verbatim_stored_key,
+        verbatim_server_key=message.verbatim_server_key,
     )
 
 

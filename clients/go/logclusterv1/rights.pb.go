@@ -379,9 +379,12 @@ type CreateUserRequest struct {
 	IsSuper   bool                   `protobuf:"varint,3,opt,name=is_super,json=isSuper,proto3" json:"is_super,omitempty"`
 	Roles     []string               `protobuf:"bytes,4,rep,name=roles,proto3" json:"roles,omitempty"`
 	// Read only by ImportRights.
-	AccessKeys    []*SealedAccessKey `protobuf:"bytes,5,rep,name=access_keys,json=accessKeys,proto3" json:"access_keys,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AccessKeys []*SealedAccessKey `protobuf:"bytes,5,rep,name=access_keys,json=accessKeys,proto3" json:"access_keys,omitempty"`
+	// Read only by ImportRights: the previous password, and until when it is valid, in Unix milliseconds.
+	OldVerifiers       []*ScramVerifier `protobuf:"bytes,6,rep,name=old_verifiers,json=oldVerifiers,proto3" json:"old_verifiers,omitempty"`
+	OldPasswordUntilMs int64            `protobuf:"varint,7,opt,name=old_password_until_ms,json=oldPasswordUntilMs,proto3" json:"old_password_until_ms,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *CreateUserRequest) Reset() {
@@ -447,6 +450,20 @@ func (x *CreateUserRequest) GetAccessKeys() []*SealedAccessKey {
 		return x.AccessKeys
 	}
 	return nil
+}
+
+func (x *CreateUserRequest) GetOldVerifiers() []*ScramVerifier {
+	if x != nil {
+		return x.OldVerifiers
+	}
+	return nil
+}
+
+func (x *CreateUserRequest) GetOldPasswordUntilMs() int64 {
+	if x != nil {
+		return x.OldPasswordUntilMs
+	}
+	return 0
 }
 
 // An access key in a backup. It works in a cluster that has one of the cluster secrets that sealed it.
@@ -565,8 +582,11 @@ type AlterUserRequest struct {
 	IsSuper          *bool    `protobuf:"varint,4,opt,name=is_super,json=isSuper,proto3,oneof" json:"is_super,omitempty"`
 	AddRoles         []string `protobuf:"bytes,5,rep,name=add_roles,json=addRoles,proto3" json:"add_roles,omitempty"`
 	RemoveRoles      []string `protobuf:"bytes,6,rep,name=remove_roles,json=removeRoles,proto3" json:"remove_roles,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// How long the present password stays valid beside the new one: at most 30 days. SCRAM sends one
+	// salt, so `verifiers` must have the salts and iterations that DescribeUsers reports.
+	KeepOldPasswordMs int64 `protobuf:"varint,7,opt,name=keep_old_password_ms,json=keepOldPasswordMs,proto3" json:"keep_old_password_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *AlterUserRequest) Reset() {
@@ -641,10 +661,19 @@ func (x *AlterUserRequest) GetRemoveRoles() []string {
 	return nil
 }
 
+func (x *AlterUserRequest) GetKeepOldPasswordMs() int64 {
+	if x != nil {
+		return x.KeepOldPasswordMs
+	}
+	return 0
+}
+
 type AlterUserResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With `keep_old_password_ms`: when the old password ends, in Unix milliseconds. 0 if there is none.
+	OldPasswordUntilMs int64 `protobuf:"varint,1,opt,name=old_password_until_ms,json=oldPasswordUntilMs,proto3" json:"old_password_until_ms,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *AlterUserResponse) Reset() {
@@ -675,6 +704,13 @@ func (x *AlterUserResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use AlterUserResponse.ProtoReflect.Descriptor instead.
 func (*AlterUserResponse) Descriptor() ([]byte, []int) {
 	return file_logcluster_v1_rights_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *AlterUserResponse) GetOldPasswordUntilMs() int64 {
+	if x != nil {
+		return x.OldPasswordUntilMs
+	}
+	return 0
 }
 
 type DeleteUserRequest struct {
@@ -863,9 +899,11 @@ type UserDescription struct {
 	IsSuper    bool                   `protobuf:"varint,3,opt,name=is_super,json=isSuper,proto3" json:"is_super,omitempty"`
 	Roles      []string               `protobuf:"bytes,4,rep,name=roles,proto3" json:"roles,omitempty"`
 	// The oldest first.
-	AccessKeys    []*AccessKeyDescription `protobuf:"bytes,5,rep,name=access_keys,json=accessKeys,proto3" json:"access_keys,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AccessKeys []*AccessKeyDescription `protobuf:"bytes,5,rep,name=access_keys,json=accessKeys,proto3" json:"access_keys,omitempty"`
+	// If not 0, the previous password is valid until this Unix time in milliseconds.
+	OldPasswordUntilMs int64 `protobuf:"varint,6,opt,name=old_password_until_ms,json=oldPasswordUntilMs,proto3" json:"old_password_until_ms,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *UserDescription) Reset() {
@@ -931,6 +969,13 @@ func (x *UserDescription) GetAccessKeys() []*AccessKeyDescription {
 		return x.AccessKeys
 	}
 	return nil
+}
+
+func (x *UserDescription) GetOldPasswordUntilMs() int64 {
+	if x != nil {
+		return x.OldPasswordUntilMs
+	}
+	return 0
 }
 
 type AccessKeyDescription struct {
@@ -1190,9 +1235,11 @@ func (x *DeleteAccessKeyResponse) GetExisted() bool {
 }
 
 type UserMechanism struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Mechanism     string                 `protobuf:"bytes,1,opt,name=mechanism,proto3" json:"mechanism,omitempty"`
-	Iterations    int32                  `protobuf:"varint,2,opt,name=iterations,proto3" json:"iterations,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Mechanism  string                 `protobuf:"bytes,1,opt,name=mechanism,proto3" json:"mechanism,omitempty"`
+	Iterations int32                  `protobuf:"varint,2,opt,name=iterations,proto3" json:"iterations,omitempty"`
+	// Empty below feature level 5, where an old password cannot be kept.
+	Salt          []byte `protobuf:"bytes,3,opt,name=salt,proto3" json:"salt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1239,6 +1286,13 @@ func (x *UserMechanism) GetIterations() int32 {
 		return x.Iterations
 	}
 	return 0
+}
+
+func (x *UserMechanism) GetSalt() []byte {
+	if x != nil {
+		return x.Salt
+	}
+	return nil
 }
 
 type Acl struct {
@@ -2665,30 +2719,34 @@ const file_logcluster_v1_rights_proto_rawDesc = "" +
 	"\n" +
 	"server_key\x18\x05 \x01(\fR\tserverKey\x12.\n" +
 	"\x13verbatim_stored_key\x18\x06 \x01(\fR\x11verbatimStoredKey\x12.\n" +
-	"\x13verbatim_server_key\x18\a \x01(\fR\x11verbatimServerKey\"\xd5\x01\n" +
+	"\x13verbatim_server_key\x18\a \x01(\fR\x11verbatimServerKey\"\xcb\x02\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\tverifiers\x18\x02 \x03(\v2\x1c.logcluster.v1.ScramVerifierR\tverifiers\x12\x19\n" +
 	"\bis_super\x18\x03 \x01(\bR\aisSuper\x12\x14\n" +
 	"\x05roles\x18\x04 \x03(\tR\x05roles\x12?\n" +
 	"\vaccess_keys\x18\x05 \x03(\v2\x1e.logcluster.v1.SealedAccessKeyR\n" +
-	"accessKeys\"]\n" +
+	"accessKeys\x12A\n" +
+	"\rold_verifiers\x18\x06 \x03(\v2\x1c.logcluster.v1.ScramVerifierR\foldVerifiers\x121\n" +
+	"\x15old_password_until_ms\x18\a \x01(\x03R\x12oldPasswordUntilMs\"]\n" +
 	"\x0fSealedAccessKey\x12\x15\n" +
 	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x12\x1d\n" +
 	"\n" +
 	"created_ms\x18\x02 \x01(\x03R\tcreatedMs\x12\x14\n" +
 	"\x05seals\x18\x03 \x03(\fR\x05seals\"/\n" +
 	"\x12CreateUserResponse\x12\x19\n" +
-	"\bis_super\x18\x01 \x01(\bR\aisSuper\"\xfc\x01\n" +
+	"\bis_super\x18\x01 \x01(\bR\aisSuper\"\xad\x02\n" +
 	"\x10AlterUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\tverifiers\x18\x02 \x03(\v2\x1c.logcluster.v1.ScramVerifierR\tverifiers\x12+\n" +
 	"\x11remove_mechanisms\x18\x03 \x03(\tR\x10removeMechanisms\x12\x1e\n" +
 	"\bis_super\x18\x04 \x01(\bH\x00R\aisSuper\x88\x01\x01\x12\x1b\n" +
 	"\tadd_roles\x18\x05 \x03(\tR\baddRoles\x12!\n" +
-	"\fremove_roles\x18\x06 \x03(\tR\vremoveRolesB\v\n" +
-	"\t_is_super\"\x13\n" +
-	"\x11AlterUserResponse\"L\n" +
+	"\fremove_roles\x18\x06 \x03(\tR\vremoveRoles\x12/\n" +
+	"\x14keep_old_password_ms\x18\a \x01(\x03R\x11keepOldPasswordMsB\v\n" +
+	"\t_is_super\"F\n" +
+	"\x11AlterUserResponse\x121\n" +
+	"\x15old_password_until_ms\x18\x01 \x01(\x03R\x12oldPasswordUntilMs\"L\n" +
 	"\x11DeleteUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\ropens_cluster\x18\x02 \x01(\bR\fopensCluster\"\x14\n" +
@@ -2696,7 +2754,7 @@ const file_logcluster_v1_rights_proto_rawDesc = "" +
 	"\x14DescribeUsersRequest\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\"M\n" +
 	"\x15DescribeUsersResponse\x124\n" +
-	"\x05users\x18\x01 \x03(\v2\x1e.logcluster.v1.UserDescriptionR\x05users\"\xda\x01\n" +
+	"\x05users\x18\x01 \x03(\v2\x1e.logcluster.v1.UserDescriptionR\x05users\"\x8d\x02\n" +
 	"\x0fUserDescription\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12<\n" +
 	"\n" +
@@ -2705,7 +2763,8 @@ const file_logcluster_v1_rights_proto_rawDesc = "" +
 	"\bis_super\x18\x03 \x01(\bR\aisSuper\x12\x14\n" +
 	"\x05roles\x18\x04 \x03(\tR\x05roles\x12D\n" +
 	"\vaccess_keys\x18\x05 \x03(\v2#.logcluster.v1.AccessKeyDescriptionR\n" +
-	"accessKeys\"L\n" +
+	"accessKeys\x121\n" +
+	"\x15old_password_until_ms\x18\x06 \x01(\x03R\x12oldPasswordUntilMs\"L\n" +
 	"\x14AccessKeyDescription\x12\x15\n" +
 	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x12\x1d\n" +
 	"\n" +
@@ -2720,12 +2779,13 @@ const file_logcluster_v1_rights_proto_rawDesc = "" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x15\n" +
 	"\x06key_id\x18\x02 \x01(\tR\x05keyId\"3\n" +
 	"\x17DeleteAccessKeyResponse\x12\x18\n" +
-	"\aexisted\x18\x01 \x01(\bR\aexisted\"M\n" +
+	"\aexisted\x18\x01 \x01(\bR\aexisted\"a\n" +
 	"\rUserMechanism\x12\x1c\n" +
 	"\tmechanism\x18\x01 \x01(\tR\tmechanism\x12\x1e\n" +
 	"\n" +
 	"iterations\x18\x02 \x01(\x05R\n" +
-	"iterations\"\xdc\x02\n" +
+	"iterations\x12\x12\n" +
+	"\x04salt\x18\x03 \x01(\fR\x04salt\"\xdc\x02\n" +
 	"\x03Acl\x12\x1c\n" +
 	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12<\n" +
@@ -2951,75 +3011,76 @@ var file_logcluster_v1_rights_proto_goTypes = []any{
 var file_logcluster_v1_rights_proto_depIdxs = []int32{
 	4,  // 0: logcluster.v1.CreateUserRequest.verifiers:type_name -> logcluster.v1.ScramVerifier
 	6,  // 1: logcluster.v1.CreateUserRequest.access_keys:type_name -> logcluster.v1.SealedAccessKey
-	4,  // 2: logcluster.v1.AlterUserRequest.verifiers:type_name -> logcluster.v1.ScramVerifier
-	14, // 3: logcluster.v1.DescribeUsersResponse.users:type_name -> logcluster.v1.UserDescription
-	20, // 4: logcluster.v1.UserDescription.mechanisms:type_name -> logcluster.v1.UserMechanism
-	15, // 5: logcluster.v1.UserDescription.access_keys:type_name -> logcluster.v1.AccessKeyDescription
-	3,  // 6: logcluster.v1.Acl.permission:type_name -> logcluster.v1.AclPermission
-	2,  // 7: logcluster.v1.Acl.operation:type_name -> logcluster.v1.AclOperation
-	0,  // 8: logcluster.v1.Acl.resource_type:type_name -> logcluster.v1.AclResourceType
-	1,  // 9: logcluster.v1.Acl.pattern_type:type_name -> logcluster.v1.AclPatternType
-	3,  // 10: logcluster.v1.AclFilter.permission:type_name -> logcluster.v1.AclPermission
-	2,  // 11: logcluster.v1.AclFilter.operation:type_name -> logcluster.v1.AclOperation
-	0,  // 12: logcluster.v1.AclFilter.resource_type:type_name -> logcluster.v1.AclResourceType
-	1,  // 13: logcluster.v1.AclFilter.pattern_type:type_name -> logcluster.v1.AclPatternType
-	21, // 14: logcluster.v1.CreateAclsRequest.acls:type_name -> logcluster.v1.Acl
-	25, // 15: logcluster.v1.CreateAclsResponse.results:type_name -> logcluster.v1.AclResult
-	46, // 16: logcluster.v1.AclResult.error:type_name -> logcluster.v1.ErrorDetail
-	22, // 17: logcluster.v1.DeleteAclsRequest.filters:type_name -> logcluster.v1.AclFilter
-	28, // 18: logcluster.v1.DeleteAclsResponse.results:type_name -> logcluster.v1.DeletedAcls
-	21, // 19: logcluster.v1.DeletedAcls.acls:type_name -> logcluster.v1.Acl
-	46, // 20: logcluster.v1.DeletedAcls.error:type_name -> logcluster.v1.ErrorDetail
-	22, // 21: logcluster.v1.DescribeAclsRequest.filter:type_name -> logcluster.v1.AclFilter
-	21, // 22: logcluster.v1.DescribeAclsResponse.acls:type_name -> logcluster.v1.Acl
-	2,  // 23: logcluster.v1.CheckAclRequest.operation:type_name -> logcluster.v1.AclOperation
-	0,  // 24: logcluster.v1.CheckAclRequest.resource_type:type_name -> logcluster.v1.AclResourceType
-	21, // 25: logcluster.v1.CheckAclResponse.rule:type_name -> logcluster.v1.Acl
-	33, // 26: logcluster.v1.QuotaChange.entity:type_name -> logcluster.v1.QuotaEntity
-	34, // 27: logcluster.v1.AlterQuotasRequest.changes:type_name -> logcluster.v1.QuotaChange
-	34, // 28: logcluster.v1.DescribeQuotasResponse.quotas:type_name -> logcluster.v1.QuotaChange
-	40, // 29: logcluster.v1.BlockCertificatesRequest.certificates:type_name -> logcluster.v1.BlockedCertificate
-	5,  // 30: logcluster.v1.ImportRightsRequest.users:type_name -> logcluster.v1.CreateUserRequest
-	21, // 31: logcluster.v1.ImportRightsRequest.acls:type_name -> logcluster.v1.Acl
-	34, // 32: logcluster.v1.ImportRightsRequest.quotas:type_name -> logcluster.v1.QuotaChange
-	40, // 33: logcluster.v1.ImportRightsRequest.certificates:type_name -> logcluster.v1.BlockedCertificate
-	21, // 34: logcluster.v1.ImportRightsRequest.deleted_acls:type_name -> logcluster.v1.Acl
-	40, // 35: logcluster.v1.ListBlockedCertificatesResponse.certificates:type_name -> logcluster.v1.BlockedCertificate
-	5,  // 36: logcluster.v1.RightsService.CreateUser:input_type -> logcluster.v1.CreateUserRequest
-	8,  // 37: logcluster.v1.RightsService.AlterUser:input_type -> logcluster.v1.AlterUserRequest
-	10, // 38: logcluster.v1.RightsService.DeleteUser:input_type -> logcluster.v1.DeleteUserRequest
-	12, // 39: logcluster.v1.RightsService.DescribeUsers:input_type -> logcluster.v1.DescribeUsersRequest
-	16, // 40: logcluster.v1.RightsService.CreateAccessKey:input_type -> logcluster.v1.CreateAccessKeyRequest
-	18, // 41: logcluster.v1.RightsService.DeleteAccessKey:input_type -> logcluster.v1.DeleteAccessKeyRequest
-	23, // 42: logcluster.v1.RightsService.CreateAcls:input_type -> logcluster.v1.CreateAclsRequest
-	26, // 43: logcluster.v1.RightsService.DeleteAcls:input_type -> logcluster.v1.DeleteAclsRequest
-	29, // 44: logcluster.v1.RightsService.DescribeAcls:input_type -> logcluster.v1.DescribeAclsRequest
-	31, // 45: logcluster.v1.RightsService.CheckAcl:input_type -> logcluster.v1.CheckAclRequest
-	35, // 46: logcluster.v1.RightsService.AlterQuotas:input_type -> logcluster.v1.AlterQuotasRequest
-	37, // 47: logcluster.v1.RightsService.DescribeQuotas:input_type -> logcluster.v1.DescribeQuotasRequest
-	39, // 48: logcluster.v1.RightsService.BlockCertificates:input_type -> logcluster.v1.BlockCertificatesRequest
-	44, // 49: logcluster.v1.RightsService.ListBlockedCertificates:input_type -> logcluster.v1.ListBlockedCertificatesRequest
-	42, // 50: logcluster.v1.RightsService.ImportRights:input_type -> logcluster.v1.ImportRightsRequest
-	7,  // 51: logcluster.v1.RightsService.CreateUser:output_type -> logcluster.v1.CreateUserResponse
-	9,  // 52: logcluster.v1.RightsService.AlterUser:output_type -> logcluster.v1.AlterUserResponse
-	11, // 53: logcluster.v1.RightsService.DeleteUser:output_type -> logcluster.v1.DeleteUserResponse
-	13, // 54: logcluster.v1.RightsService.DescribeUsers:output_type -> logcluster.v1.DescribeUsersResponse
-	17, // 55: logcluster.v1.RightsService.CreateAccessKey:output_type -> logcluster.v1.CreateAccessKeyResponse
-	19, // 56: logcluster.v1.RightsService.DeleteAccessKey:output_type -> logcluster.v1.DeleteAccessKeyResponse
-	24, // 57: logcluster.v1.RightsService.CreateAcls:output_type -> logcluster.v1.CreateAclsResponse
-	27, // 58: logcluster.v1.RightsService.DeleteAcls:output_type -> logcluster.v1.DeleteAclsResponse
-	30, // 59: logcluster.v1.RightsService.DescribeAcls:output_type -> logcluster.v1.DescribeAclsResponse
-	32, // 60: logcluster.v1.RightsService.CheckAcl:output_type -> logcluster.v1.CheckAclResponse
-	36, // 61: logcluster.v1.RightsService.AlterQuotas:output_type -> logcluster.v1.AlterQuotasResponse
-	38, // 62: logcluster.v1.RightsService.DescribeQuotas:output_type -> logcluster.v1.DescribeQuotasResponse
-	41, // 63: logcluster.v1.RightsService.BlockCertificates:output_type -> logcluster.v1.BlockCertificatesResponse
-	45, // 64: logcluster.v1.RightsService.ListBlockedCertificates:output_type -> logcluster.v1.ListBlockedCertificatesResponse
-	43, // 65: logcluster.v1.RightsService.ImportRights:output_type -> logcluster.v1.ImportRightsResponse
-	51, // [51:66] is the sub-list for method output_type
-	36, // [36:51] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	4,  // 2: logcluster.v1.CreateUserRequest.old_verifiers:type_name -> logcluster.v1.ScramVerifier
+	4,  // 3: logcluster.v1.AlterUserRequest.verifiers:type_name -> logcluster.v1.ScramVerifier
+	14, // 4: logcluster.v1.DescribeUsersResponse.users:type_name -> logcluster.v1.UserDescription
+	20, // 5: logcluster.v1.UserDescription.mechanisms:type_name -> logcluster.v1.UserMechanism
+	15, // 6: logcluster.v1.UserDescription.access_keys:type_name -> logcluster.v1.AccessKeyDescription
+	3,  // 7: logcluster.v1.Acl.permission:type_name -> logcluster.v1.AclPermission
+	2,  // 8: logcluster.v1.Acl.operation:type_name -> logcluster.v1.AclOperation
+	0,  // 9: logcluster.v1.Acl.resource_type:type_name -> logcluster.v1.AclResourceType
+	1,  // 10: logcluster.v1.Acl.pattern_type:type_name -> logcluster.v1.AclPatternType
+	3,  // 11: logcluster.v1.AclFilter.permission:type_name -> logcluster.v1.AclPermission
+	2,  // 12: logcluster.v1.AclFilter.operation:type_name -> logcluster.v1.AclOperation
+	0,  // 13: logcluster.v1.AclFilter.resource_type:type_name -> logcluster.v1.AclResourceType
+	1,  // 14: logcluster.v1.AclFilter.pattern_type:type_name -> logcluster.v1.AclPatternType
+	21, // 15: logcluster.v1.CreateAclsRequest.acls:type_name -> logcluster.v1.Acl
+	25, // 16: logcluster.v1.CreateAclsResponse.results:type_name -> logcluster.v1.AclResult
+	46, // 17: logcluster.v1.AclResult.error:type_name -> logcluster.v1.ErrorDetail
+	22, // 18: logcluster.v1.DeleteAclsRequest.filters:type_name -> logcluster.v1.AclFilter
+	28, // 19: logcluster.v1.DeleteAclsResponse.results:type_name -> logcluster.v1.DeletedAcls
+	21, // 20: logcluster.v1.DeletedAcls.acls:type_name -> logcluster.v1.Acl
+	46, // 21: logcluster.v1.DeletedAcls.error:type_name -> logcluster.v1.ErrorDetail
+	22, // 22: logcluster.v1.DescribeAclsRequest.filter:type_name -> logcluster.v1.AclFilter
+	21, // 23: logcluster.v1.DescribeAclsResponse.acls:type_name -> logcluster.v1.Acl
+	2,  // 24: logcluster.v1.CheckAclRequest.operation:type_name -> logcluster.v1.AclOperation
+	0,  // 25: logcluster.v1.CheckAclRequest.resource_type:type_name -> logcluster.v1.AclResourceType
+	21, // 26: logcluster.v1.CheckAclResponse.rule:type_name -> logcluster.v1.Acl
+	33, // 27: logcluster.v1.QuotaChange.entity:type_name -> logcluster.v1.QuotaEntity
+	34, // 28: logcluster.v1.AlterQuotasRequest.changes:type_name -> logcluster.v1.QuotaChange
+	34, // 29: logcluster.v1.DescribeQuotasResponse.quotas:type_name -> logcluster.v1.QuotaChange
+	40, // 30: logcluster.v1.BlockCertificatesRequest.certificates:type_name -> logcluster.v1.BlockedCertificate
+	5,  // 31: logcluster.v1.ImportRightsRequest.users:type_name -> logcluster.v1.CreateUserRequest
+	21, // 32: logcluster.v1.ImportRightsRequest.acls:type_name -> logcluster.v1.Acl
+	34, // 33: logcluster.v1.ImportRightsRequest.quotas:type_name -> logcluster.v1.QuotaChange
+	40, // 34: logcluster.v1.ImportRightsRequest.certificates:type_name -> logcluster.v1.BlockedCertificate
+	21, // 35: logcluster.v1.ImportRightsRequest.deleted_acls:type_name -> logcluster.v1.Acl
+	40, // 36: logcluster.v1.ListBlockedCertificatesResponse.certificates:type_name -> logcluster.v1.BlockedCertificate
+	5,  // 37: logcluster.v1.RightsService.CreateUser:input_type -> logcluster.v1.CreateUserRequest
+	8,  // 38: logcluster.v1.RightsService.AlterUser:input_type -> logcluster.v1.AlterUserRequest
+	10, // 39: logcluster.v1.RightsService.DeleteUser:input_type -> logcluster.v1.DeleteUserRequest
+	12, // 40: logcluster.v1.RightsService.DescribeUsers:input_type -> logcluster.v1.DescribeUsersRequest
+	16, // 41: logcluster.v1.RightsService.CreateAccessKey:input_type -> logcluster.v1.CreateAccessKeyRequest
+	18, // 42: logcluster.v1.RightsService.DeleteAccessKey:input_type -> logcluster.v1.DeleteAccessKeyRequest
+	23, // 43: logcluster.v1.RightsService.CreateAcls:input_type -> logcluster.v1.CreateAclsRequest
+	26, // 44: logcluster.v1.RightsService.DeleteAcls:input_type -> logcluster.v1.DeleteAclsRequest
+	29, // 45: logcluster.v1.RightsService.DescribeAcls:input_type -> logcluster.v1.DescribeAclsRequest
+	31, // 46: logcluster.v1.RightsService.CheckAcl:input_type -> logcluster.v1.CheckAclRequest
+	35, // 47: logcluster.v1.RightsService.AlterQuotas:input_type -> logcluster.v1.AlterQuotasRequest
+	37, // 48: logcluster.v1.RightsService.DescribeQuotas:input_type -> logcluster.v1.DescribeQuotasRequest
+	39, // 49: logcluster.v1.RightsService.BlockCertificates:input_type -> logcluster.v1.BlockCertificatesRequest
+	44, // 50: logcluster.v1.RightsService.ListBlockedCertificates:input_type -> logcluster.v1.ListBlockedCertificatesRequest
+	42, // 51: logcluster.v1.RightsService.ImportRights:input_type -> logcluster.v1.ImportRightsRequest
+	7,  // 52: logcluster.v1.RightsService.CreateUser:output_type -> logcluster.v1.CreateUserResponse
+	9,  // 53: logcluster.v1.RightsService.AlterUser:output_type -> logcluster.v1.AlterUserResponse
+	11, // 54: logcluster.v1.RightsService.DeleteUser:output_type -> logcluster.v1.DeleteUserResponse
+	13, // 55: logcluster.v1.RightsService.DescribeUsers:output_type -> logcluster.v1.DescribeUsersResponse
+	17, // 56: logcluster.v1.RightsService.CreateAccessKey:output_type -> logcluster.v1.CreateAccessKeyResponse
+	19, // 57: logcluster.v1.RightsService.DeleteAccessKey:output_type -> logcluster.v1.DeleteAccessKeyResponse
+	24, // 58: logcluster.v1.RightsService.CreateAcls:output_type -> logcluster.v1.CreateAclsResponse
+	27, // 59: logcluster.v1.RightsService.DeleteAcls:output_type -> logcluster.v1.DeleteAclsResponse
+	30, // 60: logcluster.v1.RightsService.DescribeAcls:output_type -> logcluster.v1.DescribeAclsResponse
+	32, // 61: logcluster.v1.RightsService.CheckAcl:output_type -> logcluster.v1.CheckAclResponse
+	36, // 62: logcluster.v1.RightsService.AlterQuotas:output_type -> logcluster.v1.AlterQuotasResponse
+	38, // 63: logcluster.v1.RightsService.DescribeQuotas:output_type -> logcluster.v1.DescribeQuotasResponse
+	41, // 64: logcluster.v1.RightsService.BlockCertificates:output_type -> logcluster.v1.BlockCertificatesResponse
+	45, // 65: logcluster.v1.RightsService.ListBlockedCertificates:output_type -> logcluster.v1.ListBlockedCertificatesResponse
+	43, // 66: logcluster.v1.RightsService.ImportRights:output_type -> logcluster.v1.ImportRightsResponse
+	52, // [52:67] is the sub-list for method output_type
+	37, // [37:52] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_rights_proto_init() }

@@ -39,6 +39,8 @@ NODE_ITERATIONS: Final = 4_096
 """The least that SCRAM allows: a secret of 32 characters cannot be guessed anyway."""
 REMEMBERED_MAX: Final = 50_000
 """Passwords and tokens that were right. It exceeds the default of `mqtt.connections_max`, for fleets that reconnect."""
+REFUSED_MAX: Final = 10_000
+"""Passwords that were wrong. Sending one again is no guess, so it must not lock out the clients at its address."""
 WAITING_PER_ADDRESS_MAX: Final = 100
 """Passwords that wait for their turn."""
 
@@ -80,11 +82,13 @@ class Authenticator:
         self._log = FailureLog(clock)
         self._sessions = SessionTokens(node_secrets[0].encode() if node_secrets else self._own_key)
         self._remembered: OrderedDict[bytes, Identity] = OrderedDict()
+        self._refused: OrderedDict[tuple[bytes, int | None], Identity] = OrderedDict()
+        """By digest, and the epoch of the password that it was compared with."""
         self._lines: dict[str, _Line] = {}
         self._known_rights: RightsImage | None = None
         self._callbacks: list[Callable[[], None]] = []
-        self.outdated_users: frozenset[str] = frozenset()
-        """Those who, by the last change, are gone or have another password."""
+        self._next_end_ms: int | None = None
+        """When the next old password ends."""
 
     # What listeners ask.
 
@@ -150,13 +154,20 @@ class Authenticator:
         async with self._turn(peer.address, waiting_max or WAITING_PER_ADDRESS_MAX):
             if (known := self._remembered_as(proof)) is not None:  # a client before it had the same password
                 return known
+            attempt = proof, self._epoch_of(name)
+            if attempt in self._refused:
+                raise self._refusal(peer, self._refused[attempt])
             found = self._verifiers(name, "", peer)
-            verifier = found.candidates[0]
-            if found.identity.is_node or not await self._worker.run(partial(_is_password, password, verifier)):
+            find = partial(_find_password, password, found.candidates)
+            if found.identity.is_node or (proven := await self._worker.run(find)) is None:
+                self._note_refused(attempt, found.identity)
                 raise self._failed(peer, found.identity)
-        self._came_in(peer, found.identity)
-        self._remember(proof, found.identity)
-        return found.identity
+            identity = found.identity_of(proven)
+            if not self.is_current(identity):
+                self._note_refused(attempt, identity)
+        self._came_in(peer, identity)
+        self._remember(proof, identity)
+        return identity
 
     async def verify_token(self, token: str, peer: Peer) -> Identity:
         """Judge a bearer token.
@@ -213,14 +224,21 @@ class Authenticator:
         return identity
 
     def is_current(self, identity: Identity) -> bool:
-        """Whether somebody who came in may stay: the credential has not ended, the user's password is the same."""
+        """Whether somebody who came in may stay: the credential has not ended, nor has the user's password."""
         if identity.expires_ms is not None and identity.expires_ms <= self._clock.now_ms():
             return False
-        rights = self._rights()
-        if not identity.is_user or rights is None:
+        return not identity.is_user or self.accepts(identity.principal, identity.credentials_epoch)
+
+    def accepts(self, name: str, credentials_epoch: int) -> bool:
+        """Whether the password with this epoch is a user's present one, or an old one that has not ended."""
+        if (rights := self._rights()) is None:
             return True
-        user = rights.users.get(identity.principal)
-        return user is not None and user.credentials_epoch == identity.credentials_epoch
+        if (user := rights.users.get(name)) is None:
+            return False
+        if user.credentials_epoch == credentials_epoch:
+            return True
+        old = user.valid_old_password(self._clock.now_ms())
+        return old is not None and old.credentials_epoch == credentials_epoch
 
     def caller(self, identity: Identity, peer: Peer, client_id: str) -> Caller:
         """Whom requests come from that somebody makes who proved to be `identity`."""
@@ -241,16 +259,12 @@ class Authenticator:
     # What the node uses.
 
     def look(self) -> None:
-        """See whether users or rights have changed."""
-        rights = self._rights()
-        if rights is not self._known_rights:
-            before = () if self._known_rights is None else self._known_rights.users.values()
-            now = {} if rights is None else rights.users
-            self.outdated_users = frozenset(
-                user.name
-                for user in before
-                if user.name not in now or now[user.name].credentials_epoch != user.credentials_epoch
-            )
+        """See whether users or rights have changed, or an old password has ended."""
+        rights, now_ms = self._rights(), self._clock.now_ms()
+        if rights is not self._known_rights or (self._next_end_ms is not None and self._next_end_ms <= now_ms):
+            users = () if rights is None else rights.users.values()
+            ends_ms = [old.until_ms for user in users if (old := user.valid_old_password(now_ms))]
+            self._next_end_ms = min(ends_ms, default=None)
             self._known_rights = rights
             for callback in self._callbacks:
                 callback()
@@ -276,11 +290,20 @@ class Authenticator:
         if len(self._remembered) > REMEMBERED_MAX:
             self._remembered.popitem(last=False)
 
+    def _epoch_of(self, name: str) -> int | None:
+        rights = self._rights()
+        return rights.users[name].credentials_epoch if rights is not None and name in rights.users else None
+
+    def _note_refused(self, attempt: tuple[bytes, int | None], identity: Identity) -> None:
+        self._refused[attempt] = identity
+        if len(self._refused) > REFUSED_MAX:
+            self._refused.popitem(last=False)
+
     def _verifiers(self, name: str, mechanism: str, peer: Peer) -> Verifiers:
         """With what the proof of a name is compared; for an unknown one, with what nobody can prove.
 
         Args:
-            mechanism: empty: the user's first one.
+            mechanism: empty: one that serves all of the user's passwords.
         """
         if name == NODE_USER and self._node_verifiers and mechanism in ("", scram.SHA_256):
             return Verifiers(Identity(principal=NODE_USER, is_node=True), self._node_verifiers)
@@ -294,11 +317,8 @@ class Authenticator:
             raise errors.AuthenticationFailed("the cluster has no users", hint=hint)
         self._check_attempts(peer, name)
         user = rights.users.get(name)
-        if user is not None:
-            for verifier in user.verifiers:
-                if verifier.mechanism == (mechanism or verifier.mechanism):
-                    identity = Identity(principal=name, credentials_epoch=user.credentials_epoch, is_user=True)
-                    return Verifiers(identity, (verifier,))
+        if user is not None and (found := _verifiers_of(user, mechanism)) is not None:
+            return found
         return Verifiers(Identity(principal=name), (self._decoy(name, mechanism or scram.SHA_256, rights),))
 
     def _decoy(self, name: str, mechanism: str, rights: RightsImage) -> ScramVerifier:
@@ -324,19 +344,27 @@ class Authenticator:
             )
 
     def _came_in(self, peer: Peer, identity: Identity) -> None:
+        """Take note of a right proof. One of a password that has ended is refused, but not counted as a guess."""
+        if not self.is_current(identity):
+            raise self._refusal(peer, identity)
         if not identity.is_node:
             self._attempts.succeeded(peer.address, identity.principal, self._clock.monotonic_ms())
 
     def _failed(self, peer: Peer, identity: Identity | None) -> errors.AuthenticationFailed:
-        """Take note of a failure; the error is for the client."""
+        """Count a failure against its address; the error is for the client."""
+        # Guessing the secret is hopeless; a node without it must not keep the others out.
+        if identity is None or not identity.is_node:
+            self._attempts.failed(peer.address, identity.principal if identity else "", self._clock.monotonic_ms())
+        return self._refusal(peer, identity)
+
+    def _refusal(self, peer: Peer, identity: Identity | None) -> errors.AuthenticationFailed:
+        """Log a failure; the error is for the client."""
         if identity is not None and identity.is_node:
-            # Guessing the secret is hopeless; a node without it must not keep the others out.
             self._log.failed(peer, NODE_USER, "another secret")
             return errors.AuthenticationFailed(
                 "the cluster secret does not match",
                 hint="`security.secret_file` must contain the same secret on every node",
             )
-        self._attempts.failed(peer.address, identity.principal if identity else "", self._clock.monotonic_ms())
         # What was given as a name may be a password, if it is nobody's.
         name = identity.principal if identity is not None and identity.is_user else ""
         self._log.failed(peer, name, "wrong password" if name else "unknown user" if identity else "bad message")
@@ -382,8 +410,18 @@ def may_send_passwords(peer: Peer) -> bool:
     return (mapped or address).is_loopback
 
 
-def _is_password(password: str, verifier: ScramVerifier) -> bool:
+def _verifiers_of(user: User, mechanism: str) -> Verifiers | None:
+    identity = Identity(principal=user.name, credentials_epoch=user.credentials_epoch, is_user=True)
+    present = {one.mechanism: one for one in user.verifiers if mechanism in ("", one.mechanism)}
+    if (old := user.old_password) is not None:
+        for verifier in old.verifiers:
+            if verifier.mechanism in present:
+                return Verifiers(identity, (present[verifier.mechanism], verifier), old.credentials_epoch)
+    return Verifiers(identity, tuple(present.values())[:1]) if present else None
+
+
+def _find_password(password: str, verifiers: Sequence[ScramVerifier]) -> ScramVerifier | None:
     try:
-        return 0 < len(password) <= scram.PASSWORD_SIZE_BYTES_MAX and scram.is_password(password, verifier)
+        return scram.find_password(password, verifiers) if 0 < len(password) <= scram.PASSWORD_SIZE_BYTES_MAX else None
     except errors.UnacceptableCredential:
-        return False
+        return None

@@ -21,6 +21,14 @@ class Verifiers(NamedTuple):
     """Who it is, if the proof is right."""
     candidates: tuple[ScramVerifier, ...]
     """One of them is to fit; all with the same salt and iterations."""
+    old_epoch: int | None = None
+    """If set, the second candidate is the user's old password, which has this epoch."""
+
+    def identity_of(self, proven: ScramVerifier | None) -> Identity:
+        """Who it is, given the candidate that has matched."""
+        if self.old_epoch is None or proven is self.candidates[0]:
+            return self.identity
+        return self.identity._replace(credentials_epoch=self.old_epoch)
 
 
 Failed = Callable[[Identity | None], errors.AuthenticationFailed]
@@ -28,7 +36,7 @@ Failed = Callable[[Identity | None], errors.AuthenticationFailed]
 
 
 class ScramExchange:
-    """SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802)."""
+    """SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802). `came_in` raises if the proven password has ended."""
 
     def __init__(
         self,
@@ -68,8 +76,9 @@ class ScramExchange:
             final = server.final(message, found.candidates)
         except ValueError:
             raise self._failed(found.identity) from None
-        self._came_in(found.identity)
-        return Challenge(final, found.identity)
+        identity = found.identity_of(server.proven)
+        self._came_in(identity)
+        return Challenge(final, identity)
 
 
 class PlainExchange:

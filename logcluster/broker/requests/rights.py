@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from logcluster.broker.requests.access import Access, Operation
+from logcluster.core.controller.old_passwords import OLD_PASSWORD_FEATURE_LEVEL
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt.reasons import MqttError
@@ -50,6 +51,11 @@ class RightsRequests:
     def users(self, caller: Caller) -> Mapping[str, User]:
         """All users, by name."""
         return self._readable(caller).users
+
+    @property
+    def keeps_old_passwords(self) -> bool:
+        """Whether every controller knows `AlterUser.keep_old_password_ms`. An older one would ignore it."""
+        return self._image().feature_level >= OLD_PASSWORD_FEATURE_LEVEL
 
     def acls(self, caller: Caller, acl_filter: AclFilter) -> list[Acl]:
         """The rules that a filter matches, in order."""

@@ -10,7 +10,7 @@ import typer
 
 from logcluster.cli.admin.acl import COLUMNS as RULE_COLUMNS
 from logcluster.cli.admin.acl_text import rule_json
-from logcluster.cli.admin.group_text import count_text
+from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.admin.quota import COLUMNS as QUOTA_COLUMNS, quota_rows
 from logcluster.cli.admin.user_keys import keys
 from logcluster.cli.command import Settings, command, new_group
@@ -19,9 +19,11 @@ from logcluster.cli.connection import client_within
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows, print_table, require_yes
 from logcluster.cli.passwords import NewPasswordFileOption, login_options, new_password, split_new_password_file
 from logcluster.cli.terminal import echo
+from logcluster.cli.values import duration_ms
 from logcluster.model.caller import KAFKAS_ANONYMOUS
 from logcluster.model.denials import restated
 from logcluster.model.errors import LogClusterError, UserNotFound
+from logcluster.model.limits import OLD_PASSWORD_MS_MAX
 from logcluster.model.rights import EVERYBODY, ROLE, USER, Acl, AclOperation, ResourceType
 
 if TYPE_CHECKING:
@@ -134,7 +136,12 @@ async def ls(settings: Settings) -> None:
     """
     async with client_within(settings) as client:
         found = await client.admin.users()
-    print_rows(settings, [user_json(user) for user in found], COLUMNS)
+    rows, columns = [user_json(user) for user in found], COLUMNS
+    if not settings.is_json and any(user.old_password_until_ms for user in found):
+        columns = [*COLUMNS, "old_password_until"]
+        for row, user in zip(rows, found, strict=True):
+            row["old_password_until"] = user.old_password_until_ms and time_text(user.old_password_until_ms)
+    print_rows(settings, rows, columns)
     if not found:
         note("there are no users, so access control is disabled; see `logcluster user create --help`")
 
@@ -154,6 +161,9 @@ async def describe(settings: Settings, name: NameArgument) -> None:
     if settings.is_json:
         print_json({**facts, "rules": [rule_json(rule) for rule in rules], "quotas": quotas})
         return
+    del facts["old_password_until_ms"]
+    if user.old_password_until_ms is not None:
+        facts["old password valid until"] = time_text(user.old_password_until_ms)
     print_facts(settings, facts)
     if rules:
         echo()
@@ -198,19 +208,41 @@ async def alter(
 
 
 @command(
-    users, "passwd", example="logcluster user passwd alice\nlogcluster user passwd alice --new-password-file alice.new"
+    users,
+    "passwd",
+    example="logcluster user passwd alice\nlogcluster user passwd shop --new-password-file shop.new --keep-old 1h",
 )
-async def passwd(settings: Settings, name: NameArgument, new_password_file: PasswordOption = None) -> None:
+async def passwd(
+    settings: Settings,
+    name: NameArgument,
+    new_password_file: PasswordOption = None,
+    keep_old: Annotated[
+        str | None,
+        typer.Option(
+            "--keep-old", metavar="DURATION", help="Keep the old password valid for this long, such as 1h. Up to 30d."
+        ),
+    ] = None,
+) -> None:
     """Change a user's password.
 
-    Connections that authenticated with the old password are closed.
+    The old password ends at once, or after --keep-old. Connections that authenticated with it are then closed. A
+    password that an earlier change has kept ends at once.
     """
+    keep_old_ms = 0 if keep_old is None else duration_ms(keep_old)
+    if keep_old_ms > OLD_PASSWORD_MS_MAX:
+        raise typer.BadParameter("--keep-old must be at most 30d")
     settings, new_password_file = split_new_password_file(settings, new_password_file)
     login_options(settings)  # prompt for the caller's password before the new one
     password = new_password(name, new_password_file)
     async with client_within(settings) as client:
-        await client.admin.set_password(name, password)
-    done(settings, {"name": name, "password_changed": True}, f"changed the password of {name}")
+        await client.admin.set_password(name, password, keep_old_ms=keep_old_ms)
+        until_ms = (await _user(client, name)).old_password_until_ms if keep_old_ms else None
+    facts = {"name": name, "password_changed": True, "old_password_until_ms": until_ms}
+    done(settings, facts, f"changed the password of {name}")
+    if until_ms is not None:
+        note(f"the old password stays valid until {time_text(until_ms)}")
+    elif not keep_old_ms:
+        note("the old password has ended; to give running clients time at the next change, use `--keep-old 1h`")
 
 
 @command(
@@ -281,4 +313,5 @@ def user_json(user: UserFacts) -> dict[str, object]:
         "superuser": user.is_super,
         "roles": list(user.roles),
         "mechanisms": list(user.mechanisms),
+        "old_password_until_ms": user.old_password_until_ms,
     }

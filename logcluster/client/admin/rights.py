@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -17,9 +17,11 @@ from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
     RequestTimedOut,
+    UnsupportedVersion,
     UserExists,
     UserNotFound,
 )
+from logcluster.model.limits import OLD_PASSWORD_MS_MAX
 from logcluster.model.rights import Acl, AclOperation, NewAccessKey, QuotaKey, ResourceType
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2, rights_pb2 as pb
@@ -45,6 +47,8 @@ class UserFacts:
     """Whether the user is a super user."""
     roles: tuple[str, ...]
     """The roles of the user."""
+    old_password_until_ms: int | None = None
+    """Until when the previous password is valid too, in milliseconds since the epoch. `None` if it is not."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,9 +126,20 @@ async def create_user(
     return bool(response.is_super)
 
 
-async def set_password(calls: AdminCalls, name: str, password: str) -> None:
+async def set_password(calls: AdminCalls, name: str, password: str, *, keep_old_ms: int = 0) -> None:
     """Replace the password verifiers of a user."""
-    request = pb.AlterUserRequest(name=name, verifiers=_verifiers(password))
+    if type(keep_old_ms) is not int or not 0 <= keep_old_ms <= OLD_PASSWORD_MS_MAX:
+        raise InvalidRequest("an old password can be kept for a whole number of milliseconds, up to 30 days")
+    present: Sequence[pb.UserMechanism] = ()
+    if keep_old_ms:
+        described = await calls.ask(lambda stubs: stubs.rights.DescribeUsers, pb.DescribeUsersRequest(names=[name]))
+        present = described.users[0].mechanisms
+        if not all(one.salt for one in present):
+            raise UnsupportedVersion(
+                "this cluster cannot keep an old password yet, because that requires feature level 5",
+                hint="upgrade every node, then run `logcluster cluster upgrade`",
+            )
+    request = pb.AlterUserRequest(name=name, verifiers=_verifiers(password, present), keep_old_password_ms=keep_old_ms)
     await calls.ask(lambda stubs: stubs.rights.AlterUser, request)
 
 
@@ -158,6 +173,7 @@ async def users(calls: AdminCalls, names: Iterable[str]) -> list[UserFacts]:
             mechanisms=tuple(item.mechanism for item in user.mechanisms),
             is_super=user.is_super,
             roles=tuple(user.roles),
+            old_password_until_ms=user.old_password_until_ms or None,
         )
         for user in response.users
     ]
@@ -303,12 +319,17 @@ def name_list(names: Iterable[str]) -> list[str]:
     return [names] if isinstance(names, str) else list(names)
 
 
-def _verifiers(password: str) -> list[pb.ScramVerifier]:
-    """The verifier of the password for each mechanism. Takes about 20 ms."""
+def _verifiers(password: str, present: Iterable[pb.UserMechanism] = ()) -> list[pb.ScramVerifier]:
+    """The verifier of the password for each mechanism, with the salts of those that are given. Takes about 20 ms."""
     from logcluster.core.rights import scram  # its library takes long to load, and few set passwords
 
     random_id = SystemEntropy().random_id
-    return verifiers_to_pb(scram.verifier_of(password, mechanism, salt=random_id()) for mechanism in scram.MECHANISMS)
+    parameters = {mechanism: (random_id(), scram.ITERATIONS) for mechanism in scram.MECHANISMS}
+    parameters.update((one.mechanism, (one.salt, one.iterations)) for one in present)
+    return verifiers_to_pb(
+        scram.verifier_of(password, mechanism, salt=salt, iterations=iterations)
+        for mechanism, (salt, iterations) in parameters.items()
+    )
 
 
 def _first_error(response: Any) -> LogClusterError | None:

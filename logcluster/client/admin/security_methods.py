@@ -52,18 +52,21 @@ async def create_user(
     return await rights.create_user(self._calls, name, password, superuser=superuser, roles=roles)
 
 
-async def set_password(self: _Admin, name: str, password: str) -> None:
-    """Change the password of a user. Clients that used the old password must authenticate again.
+async def set_password(self: _Admin, name: str, password: str, *, keep_old_ms: int = 0) -> None:
+    """Change the password of a user. When the old password ends, its clients must authenticate again.
 
     Args:
         name: The user name.
         password: The new password.
+        keep_old_ms: How long the old password stays valid too, in milliseconds: at most 30 days. By default, it ends
+            at once. A password that an earlier change has kept ends in any case.
 
     Raises:
         UserNotFound: The user does not exist.
         UnacceptableCredential: The password is invalid.
+        UnsupportedVersion: `keep_old_ms` was given, and the cluster is not at feature level 5.
     """
-    await rights.set_password(self._calls, name, password)
+    await rights.set_password(self._calls, name, password, keep_old_ms=keep_old_ms)
 
 
 async def alter_user(

@@ -13,12 +13,19 @@ from dataclasses import replace
 from typing import Final
 
 from logcluster.core.controller.access_keys import add_key, check_keys, delete_key, reseal_keys
+from logcluster.core.controller.old_passwords import (
+    OLD_PASSWORD_FEATURE_LEVEL,
+    check_shared_salts,
+    old_password_after,
+    with_epochs,
+)
 from logcluster.core.controller.requests import RegisterBroker, Result
 from logcluster.core.controller.rights_requests import (
     AccessKeyRequest,
     AddAccessKey,
     AlterQuotas,
     AlterUser,
+    AlterUserResult,
     BlockCertificates,
     CreateAcls,
     CreateUser,
@@ -69,7 +76,7 @@ from logcluster.model.limits import (
 )
 from logcluster.model.principals import UserIndex
 from logcluster.model.probes import probe
-from logcluster.model.rights import Acl, ScramVerifier, User
+from logcluster.model.rights import Acl, OldPassword, ScramVerifier, User
 from logcluster.model.rights_checks import (
     check_acl,
     check_fingerprint,
@@ -239,9 +246,14 @@ class Rights:
             roles=_checked_roles((*roles, *request.add_roles)),
             is_super=is_super,
         )
+        if request.keep_old_password_ms:
+            self._state.image.check_feature_level(OLD_PASSWORD_FEATURE_LEVEL, "old passwords that stay valid")
+        after = replace(after, old_password=old_password_after(user, after.verifiers, request))
         if after.verifiers != user.verifiers:
             after = replace(after, credentials_epoch=index)
-        return Result(records=() if after == user else (UserRecord(user=after),), response=None)
+        old = after.valid_old_password(request.time_ms) if request.keep_old_password_ms else None
+        response = None if old is None else AlterUserResult(old_password_until_ms=old.until_ms)
+        return Result(records=() if after == user else (UserRecord(user=after),), response=response)
 
     def _delete_user(self, request: DeleteUser) -> Result:
         user = self._find(request.name)
@@ -463,22 +475,31 @@ class Rights:
                 verifiers=_checked_verifiers(request.name, request.verifiers),
                 is_super=request.is_super,
                 roles=_checked_roles(request.roles),
-                credentials_epoch=index,
                 access_keys=request.access_keys,
+                old_password=self._imported_old_password(request),
             )
             known = self._users.find(self._rights.users, request.name)
             if known is None:
-                users[user.name] = user
+                users[user.name] = with_epochs(user, None, index)
             elif operator is not None and known is not operator:
-                # A new epoch would end the user's connections.
-                epoch = known.credentials_epoch if known.verifiers == user.verifiers else index
-                if (changed := replace(user, name=known.name, credentials_epoch=epoch)) != known:
+                if (changed := with_epochs(replace(user, name=known.name), known, index)) != known:
                     users[known.name] = changed
-            elif replace(known, credentials_epoch=index, access_keys=user.access_keys) != user:
+            elif (
+                replace(known, credentials_epoch=0, access_keys=user.access_keys, old_password=user.old_password)
+                != user
+            ):
                 kept.append(known.name)
         if any(user.access_keys for user in users.values()):
             check_keys(users.values(), self._rights.users)
         return list(users.values()), kept
+
+    def _imported_old_password(self, request: CreateUser) -> OldPassword | None:
+        """A cluster that cannot store it takes the user without it."""
+        if request.old_password is None or self._state.image.feature_level < OLD_PASSWORD_FEATURE_LEVEL:
+            return None
+        verifiers = _checked_verifiers(request.name, request.old_password.verifiers)
+        check_shared_salts(verifiers, request.verifiers)
+        return replace(request.old_password, verifiers=verifiers)
 
 
 def _check_total(count: int, count_max: int, what: str) -> None:

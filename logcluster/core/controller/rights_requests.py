@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.errors import LogClusterError
-from logcluster.model.rights import AccessKey, Acl, QuotaKey, ScramVerifier
+from logcluster.model.rights import AccessKey, Acl, OldPassword, QuotaKey, ScramVerifier
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -17,7 +17,7 @@ class CreateUser:
 
     Args:
         voters: whether each of the other voters authenticates nodes; None for an unreachable voter.
-        access_keys: used only by `ImportRights`.
+        access_keys, old_password: used only by `ImportRights`.
     """
 
     name: str
@@ -25,6 +25,7 @@ class CreateUser:
     is_super: bool = False
     roles: tuple[str, ...] = ()
     access_keys: tuple[AccessKey, ...] = ()
+    old_password: OldPassword | None = None
     voters: Mapping[int, bool | None] = field(default_factory=dict)
 
 
@@ -43,6 +44,8 @@ class AlterUser:
         verifiers: replace the verifiers of the same mechanisms.
         remove_mechanisms: the mechanisms whose verifiers are deleted.
         is_super: None leaves it unchanged.
+        keep_old_password_ms: how long the replaced verifiers stay valid.
+        time_ms: the cluster time from which that counts. The active controller sets it.
     """
 
     name: str
@@ -51,6 +54,15 @@ class AlterUser:
     is_super: bool | None = None
     add_roles: tuple[str, ...] = ()
     remove_roles: tuple[str, ...] = ()
+    keep_old_password_ms: int = 0
+    time_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AlterUserResult:
+    """The result of a request that has kept an old password. Others have none."""
+
+    old_password_until_ms: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -198,6 +210,7 @@ RightsRequest = (
 )
 RightsResponse = (
     AccessKey
+    | AlterUserResult
     | CreateUserResult
     | ImportRightsResult
     | tuple[LogClusterError | None, ...]

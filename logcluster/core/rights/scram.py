@@ -10,7 +10,7 @@ import hashlib
 import hmac
 import re
 from base64 import b64decode, b64encode
-from collections.abc import Iterable, MutableMapping
+from collections.abc import Iterable, MutableMapping, Sequence
 from typing import Final, NamedTuple
 
 from scramp.utils import ScramException, saslprep
@@ -103,11 +103,14 @@ def forms_of(password: str) -> tuple[bytes, ...]:
     return (verbatim,) if not prepared or prepared == password else (prepared.encode(), verbatim)
 
 
-def is_password(password: str, verifier: ScramVerifier) -> bool:
-    """Whether a verifier was made from this password, in either form; as slow as deriving a key."""
-    parameters = SaltedPassword(verifier.mechanism, verifier.salt, verifier.iterations)
+def find_password(password: str, verifiers: Sequence[ScramVerifier]) -> ScramVerifier | None:
+    """The first of these that was made from either form of the password. They share a salt, so this derives once."""
+    parameters = SaltedPassword(verifiers[0].mechanism, verifiers[0].salt, verifiers[0].iterations)
     given = [_verifier_keys(form, parameters)[0] for form in forms_of(password)]
-    return any(hmac.compare_digest(key, stored_key) for key in given for stored_key, _ in verifier.key_pairs)
+    for verifier in verifiers:
+        if any(hmac.compare_digest(key, stored_key) for key in given for stored_key, _ in verifier.key_pairs):
+            return verifier
+    return None
 
 
 def is_name(name: str) -> bool:
@@ -191,6 +194,7 @@ class Server:
 
     Attributes:
         user: the name that the client gave.
+        proven: the verifier that its proof has matched.
 
     Raises:
         ValueError: the message is malformed, asks for channel binding, or asks to act as another user.
@@ -206,6 +210,7 @@ class Server:
             raise ValueError("the authorization identity differs from the user name")
         self._nonce = self._client_nonce + nonce
         self._first = ""
+        self.proven: ScramVerifier | None = None
 
     def first(self, verifier: ScramVerifier) -> bytes:
         """The challenge."""
@@ -231,6 +236,7 @@ class Server:
             for stored_key, server_key in verifier.key_pairs:
                 client_key = _xor(proof, hmac.digest(stored_key, signed, name))
                 if hmac.compare_digest(hashlib.new(name, client_key).digest(), stored_key):
+                    self.proven = verifier
                     return b"v=" + b64encode(hmac.digest(server_key, signed, name))
         raise ValueError("invalid client proof")
 

@@ -88,3 +88,26 @@ async def test_a_stream_needs_credentials_that_stay_valid():
             assert (await call.read()).positions
             await root.admin.set_password("root", password.upper())
             assert isinstance(await error_of(call), errors.AuthenticationFailed)
+
+
+async def test_only_the_streams_of_an_old_password_end_with_it():
+    def basic(password):
+        return [("authorization", "Basic " + base64.b64encode(f"root:{password}".encode()).decode())]
+
+    async with Cluster(brokers=1) as cluster:
+        async with logcluster.connect(cluster.bootstrap) as client:
+            await client.admin.create_topic("t", partitions=1)
+            await client.admin.create_user("root", "old")
+        async with (
+            logcluster.connect(cluster.bootstrap, user="root", password="old") as root,
+            subscribed(cluster, "t", metadata=basic("old")) as old,
+        ):
+            assert (await old.read()).positions
+            await root.admin.set_password("root", "new", keep_old_ms=3_600_000)
+            async with subscribed(cluster, "t", metadata=basic("new")) as new:
+                for _ in range(4):  # a message a second
+                    await asyncio.gather(old.read(), new.read())
+                await root.admin.set_password("root", "new", keep_old_ms=1)
+                assert isinstance(await error_of(old), errors.AuthenticationFailed)
+                for _ in range(5):
+                    assert await new.read() is not grpc.aio.EOF

@@ -105,10 +105,13 @@ def test_a_standby_with_users_and_tls_is_followed_promoted_and_followed_back(clu
         wait_for(lambda: "dlq.workers" in primary.admin.list_topics())
         wait_for(lambda: sum(primary.admin.list_offsets("dlq.workers", "latest")))
         catch_up()
-        primary.admin.set_password("shop", "second-password")
+        primary.admin.set_password("shop", "interim-password")
+        primary.admin.set_password("shop", "second-password", keep_old_ms=3_600_000)
         primary.admin.delete_user("gone")
         primary.admin.delete_acls(principal="User:gone")
         catch_up()
+        with connect(west, "shop", "interim-password") as shop:
+            assert shop.admin.who_am_i().principal == "shop"
         with connect(west, "shop", "second-password") as shop:
             with shop.consumer("orders", start="earliest", until="latest") as records:
                 assert [record.value for record in records] == [b"1"]

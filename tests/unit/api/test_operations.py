@@ -170,7 +170,7 @@ def servicers(access: Access) -> dict[str, Any]:
             turns=LoopBudget(),
         ),
         "AdminService": AdminServicer(admin, broker_id=1, replicas=ReplicaRequests(beyond, access=access)),
-        "RightsService": RightsServicer(admin, RightsRequests(beyond, access=access)),
+        "RightsService": RightsServicer(admin, RightsRequests(beyond, access=access), lambda: 0),
         "GroupService": GroupServicer(GroupRequests(beyond, access=access), coordinator_id=1),
         "QueueService": QueueServicer(
             QueueRequests(beyond, kept=beyond, locate_states=beyond, unpacker=beyond, access=access, quotas=beyond),

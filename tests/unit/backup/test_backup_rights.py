@@ -14,6 +14,7 @@ from logcluster.model.errors import ClusterAuthorizationFailed, InvalidRequest, 
 from logcluster.model.rights import (
     Acl,
     AclOperation,
+    OldPassword,
     PatternType,
     Permission,
     QuotaKey,
@@ -114,6 +115,21 @@ def standby(bench):
         bench.beat(broker_id, demands_proof_of_nodes=True)
     bench.topic(**{"standby.source": "east"})
     return bench
+
+
+def test_a_standby_keeps_the_connections_of_an_old_password(standby):
+    standby.do(CreateUser(name="operator", verifiers=password(b"operator")))
+    standby.do(MIRRORED)
+    before = rights_of(standby).users["alice"]
+    new = (replace(ALICE.verifiers[0], stored_key=b"n" * 32),)
+    rotated = replace(ALICE, verifiers=new, old_password=OldPassword(verifiers=ALICE.verifiers, until_ms=5))
+    for _ in range(2):
+        standby.do(replace(MIRRORED, users=(rotated, replace(rotated, name="bob"))))
+        alice, bob = (rights_of(standby).users[name] for name in ("alice", "bob"))
+        assert alice.old_password.credentials_epoch == before.credentials_epoch != alice.credentials_epoch
+        assert bob.old_password.credentials_epoch != bob.credentials_epoch
+    standby.do(replace(MIRRORED, users=(replace(rotated, old_password=None),)))
+    assert rights_of(standby).users["alice"] == replace(alice, old_password=None)
 
 
 def test_a_standby_replaces_and_removes_mirrored_rights(standby):

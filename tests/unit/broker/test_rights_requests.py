@@ -227,7 +227,7 @@ async def test_users_are_described_without_what_verifies_them() -> None:
     from logcluster.api.rights_service import RightsServicer
 
     nothing: Any = None
-    service = RightsServicer(nothing, asked())
+    service = RightsServicer(nothing, asked(), lambda: 0)
     context: Any = SimpleNamespace(caller=ROOT)
     described = await service.DescribeUsers(pb.DescribeUsersRequest(), context)
     assert [user.name for user in described.users] == ["alice", "root"]

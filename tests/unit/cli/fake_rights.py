@@ -45,12 +45,14 @@ class FakeRights:
             raise UserExists(f"there is a user {name!r}")
         is_super = superuser or not self.accounts
         mechanisms = () if password is None else ("SCRAM-SHA-256",)
-        self.accounts[name] = SimpleNamespace(name=name, is_super=is_super, roles=roles, mechanisms=mechanisms)
+        self.accounts[name] = SimpleNamespace(
+            name=name, is_super=is_super, roles=roles, mechanisms=mechanisms, old_password_until_ms=None
+        )
         self.passwords[name] = password
         return is_super
 
-    async def set_password(self, name: str, password: str) -> None:
-        self._account(name)
+    async def set_password(self, name: str, password: str, *, keep_old_ms: int = 0) -> None:
+        self._account(name).old_password_until_ms = keep_old_ms or None
         self.passwords[name] = password
 
     async def alter_user(

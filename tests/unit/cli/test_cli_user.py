@@ -119,6 +119,16 @@ def test_a_password_is_changed_and_who_is_not_there_is_not_found(rights: FakeRig
         assert run(*words, "nobody").exit_code == 3, words
 
 
+def test_a_kept_password_is_shown_until_a_change_ends_it(rights: FakeRights) -> None:
+    run("create", "admin")
+    assert "stays valid until" in run("passwd", "admin", "--keep-old", "1h", typed="other\n").stderr
+    assert json.loads(run("ls", "-o", "json").stdout)[0]["old_password_until_ms"] == 3_600_000
+    assert "1970" in run("ls").stdout and "1970" in run("describe", "admin").stdout
+    assert "--keep-old" in run("passwd", "admin", typed="third\n").stderr
+    assert "old" not in (run("ls").stdout + run("describe", "admin").stdout).lower()
+    assert [run("passwd", "admin", "--keep-old", text).exit_code for text in ("31d", "soon", "-1h")] == [2, 2, 2]
+
+
 def test_deleting_tells_of_the_rules_that_stay(rights: FakeRights) -> None:
     run("create", "admin")
     run("create", "alice")

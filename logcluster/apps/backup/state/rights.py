@@ -21,7 +21,7 @@ from logcluster.core.metadata.records import (
 from logcluster.model.errors import BackupRefused, ClusterAuthorizationFailed
 from logcluster.model.limits import METADATA_BATCH_RECORDS_MAX
 from logcluster.wire.gen.logcluster.v1 import rights_pb2 as pb
-from logcluster.wire.rights_messages import access_keys_to_pb, acl_to_pb, quota_to_pb, verifiers_to_pb
+from logcluster.wire.rights_messages import acl_to_pb, quota_to_pb, user_to_pb
 
 TIMEOUT_MS = 120_000
 
@@ -100,13 +100,7 @@ def _request(records: Sequence[MetadataRecord]) -> pb.ImportRightsRequest:
     for record in records:
         match record:
             case UserRecord(user=user):
-                request.users.add(
-                    name=user.name,
-                    verifiers=verifiers_to_pb(user.verifiers),
-                    is_super=user.is_super,
-                    roles=user.roles,
-                    access_keys=access_keys_to_pb(user.access_keys),
-                )
+                request.users.append(user_to_pb(user))
             case RemoveUserRecord():
                 request.deleted_users.append(record.name)
             case AclRecord(is_removed=True):

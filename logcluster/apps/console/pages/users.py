@@ -14,6 +14,7 @@ from logcluster.apps.console.paging import listing, page_of
 from logcluster.apps.console.routing import Routes
 from logcluster.client.admin.rights import UserFacts, open_for_everybody
 from logcluster.model.errors import LogClusterError
+from logcluster.model.limits import OLD_PASSWORD_MS_MAX
 from logcluster.model.principals import acl_principal_key, principal_key
 from logcluster.model.rights import EVERYBODY, ROLE, USER, AclOperation, ResourceType
 
@@ -151,20 +152,27 @@ async def password_form(ctx: Context, name: str) -> Response:
 
 @routes.post("/users/{name}/password")
 async def change_password(ctx: Context, name: str) -> Response:
-    async def change() -> None:
-        await ctx.client.admin.set_password(name, _new_password(ctx.form))
+    async def change() -> int:
+        keep_old_ms = ctx.form.integer("keep_old_ms", high=OLD_PASSWORD_MS_MAX) or 0
+        await ctx.client.admin.set_password(name, _new_password(ctx.form), keep_old_ms=keep_old_ms)
+        return keep_old_ms
 
     outcome = await ctx.attempt(change())
     if outcome.error is not None:
         return _password_form(ctx, name, outcome)
-    if _is_self(ctx, name):
+    if _is_self(ctx, name) and not outcome.value:
         return ctx.redirect(ctx.url("login"), notice="Changed your password. Log in with the new one.")
     return ctx.redirect(ctx.url("users", name), notice=f"Changed the password of {name}.")
 
 
-def _password_form(ctx: Context, name: str, outcome: Outcome[None]) -> Response:
+def _password_form(ctx: Context, name: str, outcome: Outcome[int]) -> Response:
     return ctx.render(
-        "users/password.html", status=outcome.status, error=outcome.error, name=name, is_self=_is_self(ctx, name)
+        "users/password.html",
+        status=outcome.status,
+        error=outcome.error,
+        name=name,
+        is_self=_is_self(ctx, name),
+        keep_old_ms=ctx.form.text("keep_old_ms"),
     )
 
 

@@ -31,6 +31,7 @@ from logcluster.broker.requests.audit import AuditRecord
 from logcluster.core.controller.rights_requests import (
     AlterQuotas,
     AlterUser,
+    AlterUserResult,
     BlockCertificates,
     CreateAcls,
     CreateUser,
@@ -48,17 +49,17 @@ from logcluster.model.errors import (
     InvalidRequest,
     LogClusterError,
 )
-from logcluster.model.rights import Acl, PatternType
+from logcluster.model.rights import Acl, OldPassword, PatternType, User
 from logcluster.wire.gen.logcluster.v1 import rights_pb2 as pb
 from logcluster.wire.rights_messages import (
     access_keys_from_pb,
-    access_keys_to_pb,
     acl_from_pb,
     acl_to_pb,
     filter_from_pb,
     filter_to_pb,
     quota_from_pb,
     quota_to_pb,
+    user_to_pb,
     verifiers_from_pb,
     verifiers_to_pb,
 )
@@ -75,22 +76,27 @@ def _new_user_record(request: CreateUser) -> AuditRecord:
 
 
 def _read_new_user(message: pb.CreateUserRequest) -> CreateUser:
+    old = OldPassword(verifiers=verifiers_from_pb(message.old_verifiers), until_ms=message.old_password_until_ms)
     return CreateUser(
         name=message.name,
         verifiers=verifiers_from_pb(message.verifiers),
         is_super=message.is_super,
         roles=tuple(message.roles),
         access_keys=access_keys_from_pb(message.access_keys),
+        old_password=old if old.verifiers else None,
     )
 
 
 def _write_new_user(request: CreateUser) -> pb.CreateUserRequest:
-    return pb.CreateUserRequest(
-        name=request.name,
-        verifiers=verifiers_to_pb(request.verifiers),
-        is_super=request.is_super,
-        roles=request.roles,
-        access_keys=access_keys_to_pb(request.access_keys),
+    return user_to_pb(
+        User(
+            name=request.name,
+            verifiers=request.verifiers,
+            is_super=request.is_super,
+            roles=request.roles,
+            access_keys=request.access_keys,
+            old_password=request.old_password,
+        )
     )
 
 
@@ -125,6 +131,7 @@ def _read_alter_user(message: pb.AlterUserRequest) -> AlterUser:
         is_super=message.is_super if message.HasField("is_super") else None,
         add_roles=tuple(message.add_roles),
         remove_roles=tuple(message.remove_roles),
+        keep_old_password_ms=message.keep_old_password_ms,
     )
 
 
@@ -136,12 +143,14 @@ def _write_alter_user(request: AlterUser) -> pb.AlterUserRequest:
         is_super=request.is_super,
         add_roles=request.add_roles,
         remove_roles=request.remove_roles,
+        keep_old_password_ms=request.keep_old_password_ms,
     )
 
 
 def _user_changes(request: AlterUser) -> dict[str, object]:
     changes = {
         "password": bool(request.verifiers or request.remove_mechanisms) or None,
+        "keep_old_password_ms": request.keep_old_password_ms or None,
         "superuser": request.is_super,
         "add_roles": list(request.add_roles) or None,
         "remove_roles": list(request.remove_roles) or None,
@@ -149,32 +158,45 @@ def _user_changes(request: AlterUser) -> dict[str, object]:
     return {name: value for name, value in changes.items() if value is not None}
 
 
-def _user_is_altered(request: AlterUser, _result: None, image: MetadataImage) -> bool:
+async def _alter_user(controller: ActiveController, request: AlterUser) -> AlterUserResult | None:
+    return cast(AlterUserResult | None, await submit(controller, replace(request, time_ms=controller.time_ms())))
+
+
+def _read_alter_user_result(message: pb.AlterUserResponse) -> AlterUserResult | None:
+    return (
+        AlterUserResult(old_password_until_ms=message.old_password_until_ms) if message.old_password_until_ms else None
+    )
+
+
+def _user_is_altered(request: AlterUser, result: AlterUserResult | None, image: MetadataImage) -> bool:
     user = image.rights.users.get(request.name)
     return (
         user is not None
         and {*request.verifiers} <= {*user.verifiers}
         and not {*request.remove_mechanisms} & {verifier.mechanism for verifier in user.verifiers}
+        and (result is None or result.old_password_until_ms == (user.old_password and user.old_password.until_ms))
         and request.is_super in (None, user.is_super)
         and {*request.add_roles} <= {*user.roles}
         and not {*request.remove_roles} & {*user.roles}
     )
 
 
-ALTER_USER: Final = AdminOperation[AlterUser, None](
+ALTER_USER: Final = AdminOperation[AlterUser, AlterUserResult | None](
     rpc=RIGHTS_SERVICE.rpc("AlterUser"),
     request_type=AlterUser,
     codec=Codec(
         read_request=_read_alter_user,
         write_request=_write_alter_user,
-        read_result=no_result,
-        write_result=lambda _result: pb.AlterUserResponse(),
+        read_result=_read_alter_user_result,
+        write_result=lambda result: pb.AlterUserResponse(
+            old_password_until_ms=result.old_password_until_ms if result else 0
+        ),
     ),
     permission=on_cluster(Operation.ALTER_CLUSTER),
     audit=Audit(lambda request: AuditRecord("alter_user", [request.name], _user_changes(request)), all_applied),
     is_dry_run=no_dry_run,
     partition_mutations=no_partitions,
-    execute=submit,
+    execute=_alter_user,
     is_visible=_user_is_altered,
     retry=RESEND,
 )

@@ -189,8 +189,11 @@ class CreateUserRequest(_message.Message):
     IS_SUPER_FIELD_NUMBER: _builtins.int
     ROLES_FIELD_NUMBER: _builtins.int
     ACCESS_KEYS_FIELD_NUMBER: _builtins.int
+    OLD_VERIFIERS_FIELD_NUMBER: _builtins.int
+    OLD_PASSWORD_UNTIL_MS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     is_super: _builtins.bool
+    old_password_until_ms: _builtins.int
     @_builtins.property
     def verifiers(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScramVerifier]: ...
     @_builtins.property
@@ -198,6 +201,10 @@ class CreateUserRequest(_message.Message):
     @_builtins.property
     def access_keys(self) -> _containers.RepeatedCompositeFieldContainer[Global___SealedAccessKey]:
         """Read only by ImportRights."""
+
+    @_builtins.property
+    def old_verifiers(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScramVerifier]:
+        """Read only by ImportRights: the previous password, and until when it is valid, in Unix milliseconds."""
 
     def __init__(
         self,
@@ -207,10 +214,12 @@ class CreateUserRequest(_message.Message):
         is_super: _builtins.bool = ...,
         roles: _abc.Iterable[_builtins.str] | None = ...,
         access_keys: _abc.Iterable[Global___SealedAccessKey] | None = ...,
+        old_verifiers: _abc.Iterable[Global___ScramVerifier] | None = ...,
+        old_password_until_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_keys", b"access_keys", "is_super", b"is_super", "name", b"name", "roles", b"roles", "verifiers", b"verifiers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_keys", b"access_keys", "is_super", b"is_super", "name", b"name", "old_password_until_ms", b"old_password_until_ms", "old_verifiers", b"old_verifiers", "roles", b"roles", "verifiers", b"verifiers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -274,8 +283,13 @@ class AlterUserRequest(_message.Message):
     IS_SUPER_FIELD_NUMBER: _builtins.int
     ADD_ROLES_FIELD_NUMBER: _builtins.int
     REMOVE_ROLES_FIELD_NUMBER: _builtins.int
+    KEEP_OLD_PASSWORD_MS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     is_super: _builtins.bool
+    keep_old_password_ms: _builtins.int
+    """How long the present password stays valid beside the new one: at most 30 days. SCRAM sends one
+    salt, so `verifiers` must have the salts and iterations that DescribeUsers reports.
+    """
     @_builtins.property
     def verifiers(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScramVerifier]:
         """These replace the verifiers of the same mechanisms. If empty, the password is unchanged."""
@@ -297,10 +311,11 @@ class AlterUserRequest(_message.Message):
         is_super: _builtins.bool | None = ...,
         add_roles: _abc.Iterable[_builtins.str] | None = ...,
         remove_roles: _abc.Iterable[_builtins.str] | None = ...,
+        keep_old_password_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_is_super", b"_is_super", "is_super", b"is_super"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_is_super", b"_is_super", "add_roles", b"add_roles", "is_super", b"is_super", "name", b"name", "remove_mechanisms", b"remove_mechanisms", "remove_roles", b"remove_roles", "verifiers", b"verifiers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_is_super", b"_is_super", "add_roles", b"add_roles", "is_super", b"is_super", "keep_old_password_ms", b"keep_old_password_ms", "name", b"name", "remove_mechanisms", b"remove_mechanisms", "remove_roles", b"remove_roles", "verifiers", b"verifiers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__is_super: _TypeAlias = _typing.Literal["is_super"]  # noqa: Y015
     _WhichOneofArgType__is_super: _TypeAlias = _typing.Literal["_is_super", b"_is_super"]  # noqa: Y015
@@ -312,12 +327,17 @@ Global___AlterUserRequest: _TypeAlias = AlterUserRequest  # noqa: Y015
 class AlterUserResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    OLD_PASSWORD_UNTIL_MS_FIELD_NUMBER: _builtins.int
+    old_password_until_ms: _builtins.int
+    """With `keep_old_password_ms`: when the old password ends, in Unix milliseconds. 0 if there is none."""
     def __init__(
         self,
+        *,
+        old_password_until_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["old_password_until_ms", b"old_password_until_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -414,8 +434,11 @@ class UserDescription(_message.Message):
     IS_SUPER_FIELD_NUMBER: _builtins.int
     ROLES_FIELD_NUMBER: _builtins.int
     ACCESS_KEYS_FIELD_NUMBER: _builtins.int
+    OLD_PASSWORD_UNTIL_MS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     is_super: _builtins.bool
+    old_password_until_ms: _builtins.int
+    """If not 0, the previous password is valid until this Unix time in milliseconds."""
     @_builtins.property
     def mechanisms(self) -> _containers.RepeatedCompositeFieldContainer[Global___UserMechanism]: ...
     @_builtins.property
@@ -432,10 +455,11 @@ class UserDescription(_message.Message):
         is_super: _builtins.bool = ...,
         roles: _abc.Iterable[_builtins.str] | None = ...,
         access_keys: _abc.Iterable[Global___AccessKeyDescription] | None = ...,
+        old_password_until_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_keys", b"access_keys", "is_super", b"is_super", "mechanisms", b"mechanisms", "name", b"name", "roles", b"roles"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_keys", b"access_keys", "is_super", b"is_super", "mechanisms", b"mechanisms", "name", b"name", "old_password_until_ms", b"old_password_until_ms", "roles", b"roles"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -559,17 +583,21 @@ class UserMechanism(_message.Message):
 
     MECHANISM_FIELD_NUMBER: _builtins.int
     ITERATIONS_FIELD_NUMBER: _builtins.int
+    SALT_FIELD_NUMBER: _builtins.int
     mechanism: _builtins.str
     iterations: _builtins.int
+    salt: _builtins.bytes
+    """Empty below feature level 5, where an old password cannot be kept."""
     def __init__(
         self,
         *,
         mechanism: _builtins.str = ...,
         iterations: _builtins.int = ...,
+        salt: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["iterations", b"iterations", "mechanism", b"mechanism"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["iterations", b"iterations", "mechanism", b"mechanism", "salt", b"salt"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

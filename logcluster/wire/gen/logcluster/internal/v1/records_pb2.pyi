@@ -926,6 +926,7 @@ class UserRecord(_message.Message):
     ROLES_FIELD_NUMBER: _builtins.int
     CREDENTIALS_EPOCH_FIELD_NUMBER: _builtins.int
     ACCESS_KEYS_FIELD_NUMBER: _builtins.int
+    OLD_PASSWORD_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     is_super: _builtins.bool
     credentials_epoch: _builtins.int
@@ -935,6 +936,10 @@ class UserRecord(_message.Message):
     def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def access_keys(self) -> _containers.RepeatedCompositeFieldContainer[Global___AccessKeyRecord]: ...
+    @_builtins.property
+    def old_password(self) -> Global___OldPasswordRecord:
+        """Requires feature level 5."""
+
     def __init__(
         self,
         *,
@@ -944,14 +949,41 @@ class UserRecord(_message.Message):
         roles: _abc.Iterable[_builtins.str] | None = ...,
         credentials_epoch: _builtins.int = ...,
         access_keys: _abc.Iterable[Global___AccessKeyRecord] | None = ...,
+        old_password: Global___OldPasswordRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["old_password", b"old_password"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_keys", b"access_keys", "credentials_epoch", b"credentials_epoch", "is_super", b"is_super", "name", b"name", "roles", b"roles", "verifiers", b"verifiers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access_keys", b"access_keys", "credentials_epoch", b"credentials_epoch", "is_super", b"is_super", "name", b"name", "old_password", b"old_password", "roles", b"roles", "verifiers", b"verifiers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___UserRecord: _TypeAlias = UserRecord  # noqa: Y015
+
+@_typing.final
+class OldPasswordRecord(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VERIFIERS_FIELD_NUMBER: _builtins.int
+    CREDENTIALS_EPOCH_FIELD_NUMBER: _builtins.int
+    UNTIL_MS_FIELD_NUMBER: _builtins.int
+    credentials_epoch: _builtins.int
+    until_ms: _builtins.int
+    @_builtins.property
+    def verifiers(self) -> _containers.RepeatedCompositeFieldContainer[Global___ScramVerifierRecord]: ...
+    def __init__(
+        self,
+        *,
+        verifiers: _abc.Iterable[Global___ScramVerifierRecord] | None = ...,
+        credentials_epoch: _builtins.int = ...,
+        until_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["credentials_epoch", b"credentials_epoch", "until_ms", b"until_ms", "verifiers", b"verifiers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OldPasswordRecord: _TypeAlias = OldPasswordRecord  # noqa: Y015
 
 @_typing.final
 class AccessKeyRecord(_message.Message):
