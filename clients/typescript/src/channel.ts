@@ -1,4 +1,5 @@
 import * as grpc from "@grpc/grpc-js";
+import type { Endpoint } from "./addresses.js";
 import { onAbort } from "./async.js";
 import type { LogClusterError } from "./errors.js";
 import { MiB } from "./records.js";
@@ -10,9 +11,16 @@ const BROKER_FAULTS = ["BrokerNotAvailable", "Disconnected", "NotReady", "Shutti
 export class Channel {
   readonly client: grpc.Client;
   readonly lifetime = new AbortController();
+  /** When the broker last responded to any call. */
+  answeredAt = 0;
+  readonly #address: string;
 
-  constructor(address: string, credentials: grpc.ChannelCredentials, clientId = "logcluster-typescript") {
-    this.client = new grpc.Client(`dns:${address}`, destroyingSockets(credentials, this.lifetime.signal), {
+  constructor(endpoint: Endpoint, credentials: grpc.ChannelCredentials, clientId = "logcluster-typescript") {
+    const { address, target, serverName } = endpoint;
+    this.#address = address;
+    this.client = new grpc.Client(target, destroyingSockets(credentials, this.lifetime.signal), {
+      "grpc.default_authority": address,
+      ...(serverName && { "grpc.ssl_target_name_override": serverName }),
       // A shared subchannel would keep the failed connection, or wait for its reconnect backoff.
       "grpc.use_local_subchannel_pool": 1,
       "grpc.enable_retries": 0,
@@ -26,11 +34,17 @@ export class Channel {
     onAbort(this.lifetime.signal, () => setImmediate(() => this.client.close()));
   }
 
-  /** Returns the error of a call, and closes the channel if another one may do better. */
-  failed({ code, details, metadata }: Partial<grpc.StatusObject>): LogClusterError {
+  /** Returns the error of a call that has waited since the given time. Closes the channel if it is broken or silent. */
+  failed({ code, details, metadata }: Partial<grpc.StatusObject>, waitingSince: number): LogClusterError {
     const refusal = fromTrailers(metadata);
-    const error = refusal ?? fromTransport(code!, `${this.client.getChannel().getTarget()}: ${details}`);
-    if (refusal ? BROKER_FAULTS.includes(error.name) : error.retriable) this.lifetime.abort();
+    const isConnected =
+      !this.lifetime.signal.aborted &&
+      this.client.getChannel().getConnectivityState(false) === grpc.connectivityState.READY;
+    const error = refusal ?? fromTransport(code!, `${this.#address}: ${details}`, isConnected);
+    if (refusal) this.answeredAt = performance.now();
+    // Earlier calls can have been answered just before the broker froze.
+    const isSilent = error.name === "RequestTimedOut" && this.answeredAt < (waitingSince + performance.now()) / 2;
+    if (isSilent || BROKER_FAULTS.includes(error.name)) this.lifetime.abort();
     return error;
   }
 }

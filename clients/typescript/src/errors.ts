@@ -1,4 +1,5 @@
 import { format } from "node:util";
+import { isNativeError } from "node:util/types";
 import type { ErrorDetail } from "../build/logcluster/v1/errors.js";
 
 /** The errors that the library can raise by itself. */
@@ -8,12 +9,16 @@ const LOCAL = {
   InvalidConfig: { code: 40, retriable: false, definite: true },
   InvalidRecord: { code: 87, retriable: false, definite: true },
   InvalidRequest: { code: 42, retriable: false, definite: true },
+  InvalidTimestamp: { code: 32, retriable: false, definite: true },
   LeaseExpired: { code: 1131, retriable: false, definite: true },
   MessageTooLarge: { code: 10, retriable: false, definite: true },
+  Overloaded: { code: 89, retriable: true, definite: true },
   RequestTimedOut: { code: 7, retriable: true, definite: false },
   ShuttingDown: { code: 1001, retriable: false, definite: true },
+  TimeLimitExceeded: { code: -1, retriable: false, definite: false },
   UndecodableRecord: { code: 1070, retriable: false, definite: true },
   UnknownServerError: { code: -1, retriable: false, definite: false },
+  UnknownTopicOrPartition: { code: 3, retriable: true, definite: true },
   UnsupportedVersion: { code: 35, retriable: false, definite: true },
 };
 
@@ -49,7 +54,28 @@ export function toError(cause: unknown, changes?: Fields): LogClusterError {
 }
 
 /** An error becomes `Name: text`, which also selects a queue's rule for it. */
-export const describe = (thrown: unknown) => (thrown instanceof Error ? String(thrown) : format("%s", thrown));
+export const describe = (thrown: unknown) =>
+  isError(thrown) ? `${classOf(thrown)}: ${thrown.message}` : format("%s", thrown);
+
+const isError = (thrown: unknown): thrown is Error => thrown instanceof Error || isNativeError(thrown);
+
+/** A subclass inherits the `name` of its parent, unless it sets one. */
+function classOf(error: Error): string {
+  const isNamed = Object.hasOwn(error, "name") || Object.hasOwn(Object.getPrototypeOf(error) ?? {}, "name");
+  return (!isNamed && error.constructor?.name) || error.name;
+}
+
+/** The stacks of an error and its causes. Other properties are left out, because they can contain credentials. */
+export function stackOf(thrown: unknown): string {
+  const stacks = [];
+  for (let error = thrown; isError(error) && stacks.length < 8; error = error.cause) {
+    const frames = String(error.stack).match(/^ +at .*$/gm) ?? [];
+    stacks.push([describe(error).slice(0, 1_000), ...frames].join("\n"));
+  }
+  return stacks.join("\nCaused by: ");
+}
+
+export const oldBroker = (sign: string) => failure("UnsupportedVersion", `${sign} (logcluster 0.15 is required)`);
 
 /** The broker has already waited for a missing topic. */
 export const shouldRetry = (error: LogClusterError) => error.retriable && !error.name.startsWith("UnknownTopic");

@@ -1,118 +1,231 @@
 import type { Abortable } from "node:events";
-import { ReceiptOutcome } from "../build/logcluster/v1/leases.js";
 import * as wire from "../build/logcluster/v1/messaging.js";
-import { handled, ignore } from "./async.js";
-import type { Connection } from "./connection.js";
-import { describe, failure, int64, integer } from "./errors.js";
-import { type Output, transact } from "./transactions.js";
+import { Cancellation, handled, ignore } from "./async.js";
+import { describe, failure, int64, integer, type LogClusterError, stackOf, toError } from "./errors.js";
+import type { Thrown } from "./handlers.js";
+import type { Input } from "./outputs.js";
+import type { Message } from "./records.js";
+import { expired, type Settled } from "./settler.js";
+import type { Output } from "./transactions.js";
 
-const expired = (cause?: unknown) => failure("LeaseExpired", "the lease has ended", { cause });
-const alreadySettled = () => handled(Promise.reject(failure("InvalidRequest", "the job is already settled")));
+const { SETTLE_ACTION_ACKNOWLEDGE, SETTLE_ACTION_EXTEND, SETTLE_ACTION_REJECT } = wire.SettleAction;
+const { SETTLE_ACTION_RELEASE, SETTLE_ACTION_RETRY } = wire.SettleAction;
+/** An extension that is late, as after a blocked event loop, can still succeed. */
+const LATE_EXTENSION_MS = 1_000;
 
 /**
- * Keeps one record leased until it is settled. The first outcome wins, also over the result of the handler.
- * The methods resolve when their effect is durable, and reject with `LeaseExpired` if the lease is lost.
+ * A record of a queue. The first outcome wins, also over the result of the handler. The methods resolve when their
+ * effect is durable, and reject with `LeaseExpired` if the lease is lost.
  */
-export class Lease {
-  readonly #lost = new AbortController();
-  /** Aborts if the lease is lost. Another worker may then have the record. */
-  readonly signal: AbortSignal = this.#lost.signal;
-  readonly #connection: Connection;
-  readonly #receipt: wire.QueueReceipt;
-  readonly #leaseMs: number;
-  #expiresAt = 0;
-  #timer: NodeJS.Timeout | undefined;
-  /** Other actions wait for it, so that it cannot overtake them. */
-  #extension: Promise<void> = Promise.resolve();
-  #outcome: Promise<void> | undefined;
-  #failure: string | undefined;
-
-  /** @internal */
-  constructor(connection: Connection, receipt: wire.QueueReceipt, leaseMs: number) {
-    this.#connection = connection;
-    this.#receipt = receipt;
-    this.#leaseMs = leaseMs;
-    this.#schedule(leaseMs);
-  }
-
-  /** Finishes the job. */
-  readonly ack = () => this.#end(wire.SettleAction.SETTLE_ACTION_ACKNOWLEDGE);
-
+export interface Job<T> extends Message<T> {
+  /** Starts at 1. */
+  readonly deliveryCount: number;
+  /** Aborts if the lease is lost, or the time limit or the time for closing is over. */
+  readonly signal: AbortSignal;
+  /** Finishes the job, once its sends are stored. If one has failed, this rejects, and the job is retried. */
+  readonly ack: () => Promise<void>;
   /** Counts a failure. The job returns after `delayMs`, by default after the queue's backoff. */
-  readonly retry = ({ delayMs, reason }: { delayMs?: number | undefined; reason?: string | undefined } = {}) =>
-    this.#end(wire.SettleAction.SETTLE_ACTION_RETRY, reason, int64("delayMs", delayMs));
-
+  readonly retry: (options?: { delayMs?: number | undefined; reason?: string | undefined }) => Promise<void>;
   /** Gives up on the job. It becomes a dead letter if the queue has them. */
-  readonly reject = (reason?: string) => this.#end(wire.SettleAction.SETTLE_ACTION_REJECT, reason);
-
+  readonly reject: (reason?: string) => Promise<void>;
   /** Lets the lease last this long from now, up to 12 hours. Needed only before blocking the event loop. */
-  readonly extend = (durationMs: number): Promise<void> =>
-    this.#outcome ? alreadySettled() : this.#extend(integer("durationMs", Math.ceil(durationMs), 1, 12 * 3_600_000));
-
+  readonly extend: (durationMs: number) => Promise<void>;
   /**
    * Writes the outputs and acknowledges the job: all of it, or nothing.
    *
    * @returns `false` if the lease is lost. After that or an error, the job is retried unless the handler settles it.
    */
-  readonly transact = (outputs: Output[], options?: Abortable): Promise<boolean> => {
-    if (this.#outcome) return alreadySettled();
-    const result = transact(this.#connection, { receipts: [this.#receipt] }, outputs, options);
-    const fail = (error: unknown) => {
-      this.#outcome = undefined;
-      this.#failure = describe(error);
+  readonly transact: (outputs: Output[], options?: Abortable) => Promise<boolean>;
+}
+
+/** What a lease needs from its queue. */
+export interface LeaseHost {
+  settle(action: wire.ReceiptAction, callback: Settled): void;
+  /** Encodes the outputs at once, and commits when the input's sends are stored. */
+  transact(receipt: string, input: Input, outputs: Output[], options?: Abortable): Promise<boolean>;
+}
+
+type Action = Partial<wire.ReceiptAction> & Pick<wire.ReceiptAction, "action">;
+
+const alreadySettled = () => handled(Promise.reject(failure("InvalidRequest", "the job is already settled")));
+const because = (error: unknown) => ({
+  reason: describe(error).slice(0, 1_000),
+  traceback: stackOf(error).slice(0, 8_192),
+});
+
+/** Keeps one record leased until it is settled. */
+export class Lease {
+  readonly cancellation = new Cancellation();
+  #extendAt = 0;
+  #expiresAt = 0;
+  /** The extension in flight. Other actions wait for it, so that it cannot overtake them. */
+  #extension: { done: Promise<void>; end: Settled } | undefined;
+  #isLost = false;
+  /** The last action is on its way, so the lease needs no more extensions. */
+  #isEnding = false;
+  /** The outcome that the handler has chosen. A transaction that fails withdraws it. */
+  #chosen: Promise<void> | undefined;
+  #failedTransaction: Thrown | undefined;
+  #isFinished = false;
+
+  constructor(
+    private readonly host: LeaseHost,
+    private readonly receipt: string,
+    private readonly leaseMs: number,
+    now: number,
+  ) {
+    this.#renewed(now, leaseMs);
+  }
+
+  get isLost(): boolean {
+    return this.#isLost;
+  }
+
+  /** Called periodically. */
+  maintain(now: number): void {
+    if (this.#extension && now > this.#expiresAt) this.#extension.end(expired());
+    else if (now >= this.#extendAt && !(this.#extension || this.#isEnding || this.#isLost))
+      void this.#extend(this.leaseMs);
+  }
+
+  job<T>(message: Message<T>, deliveryCount: number, input: Input): Job<T> {
+    const { topic, partition, offset, key, value, headers, timestamp } = message;
+    const job = new LeasedJob(this.cancellation) as LeasedJob & Job<T>;
+    const actions: Omit<Job<T>, keyof Message<T> | "deliveryCount" | "signal"> = {
+      ack: () => this.#acknowledgeExplicitly(input),
+      retry: ({ delayMs, reason = "" } = {}) => {
+        const action = { action: SETTLE_ACTION_RETRY, delayMs: int64("delayMs", delayMs), ...because(reason) };
+        return this.#choose((done) => this.#end(action, done));
+      },
+      reject: (reason = "") => this.#choose((done) => this.reject(reason, done)),
+      extend: (durationMs) => this.#extendExplicitly(durationMs),
+      transact: (outputs, options) => this.#transact(input, outputs, options),
     };
-    this.#outcome = result.then((committed) => (committed ? undefined : fail(expired())), fail);
-    return result;
-  };
+    return Object.assign(job, { topic, partition, offset, key, value, headers, timestamp, deliveryCount }, actions);
+  }
 
-  /** @internal Settles the record after its handler has ended, unless the handler has done so. */
-  async finish(reason?: string): Promise<void> {
-    try {
-      await this.#outcome;
-      if (this.#outcome) return await this.#outcome;
-      // A handler that returns after its signal has aborted may not have done its work.
-      this.signal.throwIfAborted();
-      reason ??= this.#failure;
-      await (reason === undefined ? this.ack() : this.retry({ reason }));
-    } finally {
-      await this.#stopExtending();
+  release(callback: Settled): void {
+    this.#end({ action: SETTLE_ACTION_RELEASE }, callback);
+  }
+
+  reject(reason: unknown, callback: Settled): void {
+    this.#end({ action: SETTLE_ACTION_REJECT, ...because(reason) }, callback);
+  }
+
+  /** Settles the record after its handler has ended, unless the handler has done so. */
+  finish(input: Input, thrown: Thrown | undefined, callback: Finished): void {
+    const chosen = this.#chosen;
+    if (chosen) {
+      const resume = () => (this.#chosen === chosen ? callback() : this.finish(input, thrown, callback));
+      return void chosen.then(resume, (error) => callback(toError(error))).finally(() => input.disown());
     }
+    this.#isFinished = true;
+    thrown ??= this.#failedTransaction;
+    // A handler that returns after its signal has aborted may not have done its work.
+    if (!thrown && !this.#isLost) return this.#acknowledge(input, callback);
+    input.disown();
+    if (this.#isLost) callback(expired());
+    else this.#end({ action: SETTLE_ACTION_RETRY, ...because(thrown!.error) }, callback);
   }
 
-  #end(action: wire.SettleAction, reason = "", delayMs?: bigint): Promise<void> {
-    if (this.#outcome) return alreadySettled();
-    const settlement = { action, delayMs, reason: describe(reason).slice(0, 1_000) };
-    return (this.#outcome = handled(this.#stopExtending().then(() => this.#settle(settlement))));
+  #choose(settle: (done: Settled) => void): Promise<void> {
+    if (this.#chosen || this.#isFinished) return alreadySettled();
+    const chosen = new Promise<void>((resolve, reject) => settle((error) => (error ? reject(error) : resolve())));
+    return (this.#chosen = handled(chosen));
   }
 
-  #stopExtending(): Promise<void> {
-    return this.#extension.catch(ignore).then(() => clearTimeout(this.#timer));
+  #acknowledgeExplicitly(input: Input): Promise<void> {
+    let sendFailure: LogClusterError | undefined;
+    const settled = this.#choose((done) =>
+      this.#acknowledge(input, (error, unsent) => {
+        sendFailure = unsent;
+        done(error);
+      }),
+    );
+    return handled(settled.then(() => sendFailure && Promise.reject(sendFailure)));
+  }
+
+  #acknowledge(input: Input, callback: Finished): void {
+    input.whenStored((unsent) => {
+      if (unsent) this.#end({ action: SETTLE_ACTION_RETRY, ...because(unsent) }, (error) => callback(error, unsent));
+      else this.#end({ action: SETTLE_ACTION_ACKNOWLEDGE }, callback);
+    });
+  }
+
+  #transact(input: Input, outputs: Output[], options: Abortable | undefined): Promise<boolean> {
+    if (this.#chosen || this.#isFinished) return alreadySettled();
+    const result = this.host.transact(this.receipt, input, outputs, options);
+    const withdraw = (error: unknown) => {
+      this.#chosen = undefined;
+      this.#failedTransaction = { error };
+    };
+    this.#chosen = result.then(
+      (committed) => (committed ? void (this.#isEnding = true) : withdraw(expired())),
+      withdraw,
+    );
+    return result;
+  }
+
+  #end(action: Action, callback: Settled): void {
+    this.#isEnding = true;
+    if (this.#extension) void this.#extension.done.catch(ignore).then(() => this.#end(action, callback));
+    else this.#settle(action, callback);
+  }
+
+  #settle({ action, delayMs, reason = "", traceback = "" }: Action, callback: Settled): void {
+    this.host.settle({ receipt: this.receipt, action, delayMs, reason, traceback }, callback);
+  }
+
+  #extendExplicitly(durationMs: number): Promise<void> {
+    if (this.#chosen || this.#isFinished) return alreadySettled();
+    const checkedMs = integer("durationMs", Math.ceil(durationMs), 1, 12 * 3_600_000);
+    if (!this.#extension) return this.#extend(checkedMs);
+    return handled(this.#extension.done.catch(ignore).then(() => this.#extendExplicitly(checkedMs)));
   }
 
   #extend(durationMs: number): Promise<void> {
-    const extension = { action: wire.SettleAction.SETTLE_ACTION_EXTEND, delayMs: BigInt(durationMs), reason: "" };
-    this.#extension = this.#stopExtending()
-      .then(() => this.#settle(extension, this.#expiresAt))
-      .then(() => this.#schedule(durationMs));
-    // The job's own transaction may have finished the record.
-    this.#extension.catch((cause) => (this.#outcome ? undefined : this.#lost.abort(expired(cause))));
-    return this.#extension;
+    const startedAt = performance.now();
+    let end: Settled = ignore;
+    const done = new Promise<void>((resolve, reject) => {
+      end = (error) => {
+        if (this.#extension?.end !== end) return;
+        this.#extension = undefined;
+        if (!error) return resolve(this.#renewed(startedAt, durationMs));
+        this.#extendAt = Infinity;
+        // The job's own transaction may have finished the record.
+        if (!this.#chosen) this.#lose(error);
+        reject(error);
+      };
+    });
+    this.#extension = { done: handled(done), end };
+    this.#expiresAt = Math.max(this.#expiresAt, startedAt + LATE_EXTENSION_MS);
+    this.#settle({ action: SETTLE_ACTION_EXTEND, delayMs: BigInt(durationMs) }, end);
+    return done;
   }
 
-  #schedule(durationMs: number): void {
-    this.#expiresAt = performance.now() + durationMs;
+  #lose(cause: LogClusterError): void {
+    this.#isLost = true;
+    this.cancellation.abort(expired(cause));
+  }
+
+  #renewed(at: number, durationMs: number): void {
+    this.#expiresAt = at + durationMs;
     // An automatic extension must not shorten an explicit one.
-    const delayMs = durationMs - (2 / 3) * Math.min(durationMs, this.#leaseMs);
-    this.#timer = setTimeout(() => this.#extend(this.#leaseMs), delayMs);
+    this.#extendAt = this.#expiresAt - (2 / 3) * Math.min(durationMs, this.leaseMs);
+  }
+}
+
+/** `error`: the settlement has failed. `unsent`: a send has failed, so the job is retried and not acknowledged. */
+type Finished = (error?: LogClusterError, unsent?: LogClusterError) => void;
+
+class LeasedJob {
+  readonly #cancellation: Cancellation;
+
+  constructor(cancellation: Cancellation) {
+    this.#cancellation = cancellation;
   }
 
-  async #settle(settlement: Omit<wire.ReceiptAction, "receipt">, deadline?: number): Promise<void> {
-    const { group, topic, receipt } = this.#receipt;
-    const request = () => ({ group, topic, actions: [{ receipt, ...settlement }] });
-    const { outcomes } = await this.#connection.call(wire.MessagingServiceService.settle, request, { deadline });
-    const isExtension = settlement.action === wire.SettleAction.SETTLE_ACTION_EXTEND;
-    if (outcomes[0] === ReceiptOutcome.RECEIPT_OUTCOME_FINISHED && !isExtension) return;
-    if (outcomes[0] === ReceiptOutcome.RECEIPT_OUTCOME_TOO_LONG) throw failure("InvalidRequest", "too long a delay");
-    if (outcomes[0] !== ReceiptOutcome.RECEIPT_OUTCOME_DONE) throw expired();
+  get signal(): AbortSignal {
+    return this.#cancellation.signal;
   }
 }

@@ -1,16 +1,18 @@
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { type Metadata, status } from "@grpc/grpc-js";
-import { failure, LogClusterError } from "./errors.js";
+import { failure, LogClusterError, oldBroker } from "./errors.js";
 
-/** grpc-js reports connection resets with any of these codes. */
-const BROKEN = [status.UNAVAILABLE, status.CANCELLED, status.RESOURCE_EXHAUSTED, status.INTERNAL];
+/** A server sheds load with these codes, but grpc-js also uses them for connection resets. */
+const SHED = [status.CANCELLED, status.RESOURCE_EXHAUSTED];
+const BROKEN = [status.UNAVAILABLE, status.INTERNAL, ...SHED];
 
 /** Describes a status that has no details from a broker. */
-export function fromTransport(code: status, message: string): LogClusterError {
+export function fromTransport(code: status, message: string, isConnected: boolean): LogClusterError {
   if (code === status.DEADLINE_EXCEEDED) return failure("RequestTimedOut", message);
   if (code === status.UNAUTHENTICATED) return failure("AuthenticationFailed", message);
-  if (code === status.UNIMPLEMENTED) return failure("UnsupportedVersion", `${message} (logcluster 0.14 is required)`);
+  if (code === status.UNIMPLEMENTED) return oldBroker(message);
   if (message.includes("larger than max")) return failure("MessageTooLarge", message, { definite: false });
+  if (isConnected && SHED.includes(code)) return failure("Overloaded", message, { definite: false });
   const hint = "Check that the address is a gRPC port, and that the `tls` option matches the cluster.";
   return failure(BROKEN.includes(code) ? "Disconnected" : "UnknownServerError", message, { hint });
 }

@@ -1,121 +1,106 @@
 import { type ClientDuplexStream, status, type StatusObject } from "@grpc/grpc-js";
 import * as wire from "../build/logcluster/v1/messaging.js";
-import type { Record as StoredRecord } from "../build/logcluster/v1/record.js";
 import { Condition, ignore } from "./async.js";
+import type { Channel } from "./channel.js";
 import { type Attempt, ATTEMPT_MS } from "./connection.js";
 import { type LogClusterError, toError } from "./errors.js";
-import { MiB, sizeOf } from "./records.js";
 
-export const TICK_MS = 100;
+const TICK_MS = 100;
 /** After so many responses, a stream counts as healthy. Even an idle one gets a response every second. */
 export const STABLE_RESPONSES = 10;
 
-export type Delivery = { position: wire.Acknowledgement; record: StoredRecord };
-const keyOf = ({ topic, partition }: wire.Acknowledgement) => `${topic}/${partition}`;
+export interface StreamEvents {
+  /** An error that this throws ends the stream. */
+  onResponse(response: wire.SubscribeResponse): void;
+  onTick(): void;
+  onEnd(): void;
+}
 
-/** One Subscribe call: its records, acknowledgements, recalls and liveness. */
-export class Stream extends Condition {
-  /** The records that the application has taken, and has not acknowledged. */
-  current: Delivery[] = [];
-  buffer: Delivery[] = [];
+/** One Subscribe call, and its liveness. */
+export class Stream {
   responses = 0;
+  hasDelivered = false;
   ended = false;
   error: LogClusterError | undefined;
-  tickedAt = performance.now();
-  /** The latest acknowledgement of each partition, also from earlier streams. */
-  readonly #positions: Map<string, wire.Acknowledgement>;
-  readonly #unsent = new Map<string, wire.Acknowledgement>();
+  sentAt = 0;
+  readonly #changed = new Condition();
+  readonly #channel: Channel;
+  readonly #events: StreamEvents;
   readonly #call: ClientDuplexStream<wire.SubscribeRequest, wire.SubscribeResponse>;
   readonly #timer: NodeJS.Timeout;
-  readonly #windowRecords: number;
-  /** The part of the broker's window that the unsent acknowledgements would free. */
-  #unsentShare = 0;
-  #sentAt = performance.now();
+  #heardAt = performance.now();
   /** Counted in ticks, so that time in which this process was blocked does not count. */
   #silentMs = 0;
-  #recalling = false;
 
-  constructor({ channel, metadata, timeoutMs }: Attempt, options: wire.SubscribeOptions, previous?: Stream) {
-    super();
-    this.#positions = previous ? previous.#positions : new Map();
-    this.#windowRecords = options.maxUnacknowledged;
+  constructor({ channel, metadata, timeoutMs }: Attempt, events: StreamEvents) {
+    this.#channel = channel;
+    this.#events = events;
     const { path, requestSerialize, responseDeserialize } = wire.MessagingServiceService.subscribe;
     this.#call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadata);
     this.#call.on("data", (response: wire.SubscribeResponse) => this.#onResponse(response));
     this.#call.on("error", ignore); // It repeats the status.
     this.#call.on("status", (result: StatusObject) => {
-      if (this.ended || (result.code === status.OK && this.#call.writableEnded)) this.end();
-      else this.end(channel.failed({ ...result, code: result.code || status.UNAVAILABLE }));
+      if (result.code === status.OK && this.#call.writableEnded) this.end();
+      else this.#fail({ ...result, code: result.code || status.UNAVAILABLE });
     });
-    this.#call.write({ options, acknowledgements: [...this.#positions.values()], recalled: false });
     this.#timer = setInterval(() => {
-      this.tickedAt = performance.now();
-      if (this.#unsent.size > 0 || this.tickedAt - this.#sentAt >= 1_000) this.#flush();
+      events.onTick();
       // On a slow link, one large response looks like silence, so each retry is more patient at first.
       if ((this.#silentMs += TICK_MS) <= (this.responses < STABLE_RESPONSES ? timeoutMs : ATTEMPT_MS)) return;
-      this.end(channel.failed({ code: status.DEADLINE_EXCEEDED, details: "the broker is silent" }));
+      this.#fail({ code: status.DEADLINE_EXCEEDED, details: "the broker is silent" });
     }, TICK_MS);
   }
 
-  /** Like `until`, but rejects if the stream fails. */
+  get isWritable(): boolean {
+    return !this.ended && !this.#call.writableEnded;
+  }
+
+  write(request: wire.SubscribeRequest): void {
+    this.#call.write(request);
+    this.sentAt = performance.now();
+  }
+
+  /** Waits for the predicate or the end. Rejects if the stream has failed. */
   async expect(predicate: () => boolean, signal?: AbortSignal): Promise<void> {
-    await this.until(() => this.ended || predicate(), signal);
+    await this.#changed.until(() => this.ended || predicate(), signal);
     if (this.error) throw this.error;
   }
 
-  /** Acknowledges the current records. Sends what the broker may be waiting for; the timer sends the rest. */
-  acknowledge(): void {
-    for (const { position, record } of this.current.splice(0)) {
-      this.#positions.set(keyOf(position), position);
-      this.#unsent.set(keyOf(position), position);
-      this.#unsentShare += Math.max(1 / this.#windowRecords, sizeOf(record) / (4 * MiB));
-    }
-    if (this.#recalling || this.#unsentShare > (this.buffer.length > 0 ? 0.5 : 0)) this.#flush();
-  }
-
-  /** Commits the acknowledgements, and leaves the group. */
-  async leave({ channel, timeoutMs }: Attempt): Promise<void> {
-    this.#flush();
+  /** Resolves when the acknowledgements are committed, and the member has left its group. */
+  async leave(timeoutMs: number): Promise<void> {
     this.#call.end();
     const overdue = { code: status.DEADLINE_EXCEEDED, details: "the commit is overdue" };
-    using _ = setTimeout(() => this.end(channel.failed(overdue)), timeoutMs);
-    await this.expect(() => this.ended);
+    using _ = setTimeout(() => this.#fail(overdue), timeoutMs);
+    await this.expect(() => false);
   }
 
   end(error?: LogClusterError): void {
+    if (this.ended) return;
     // Credentials that have worked may only have expired.
     const hasExpired = error?.name === "AuthenticationFailed" && this.responses > 0;
-    this.error ??= hasExpired ? toError(error, { retriable: true }) : error;
+    this.error = hasExpired ? toError(error, { retriable: true }) : error;
     this.ended = true;
-    this.buffer = [];
     clearInterval(this.#timer);
     this.#call.cancel();
-    this.notify();
+    this.#events.onEnd();
+    this.#changed.notify();
   }
 
-  #onResponse({ positions, partitions, recall }: wire.SubscribeResponse): void {
+  #fail(result: Partial<StatusObject>): void {
+    if (!this.ended) this.end(this.#channel.failed(result, this.#heardAt));
+  }
+
+  #onResponse(response: wire.SubscribeResponse): void {
     if (this.ended) return;
-    this.responses++;
+    this.#channel.answeredAt = this.#heardAt = performance.now();
     this.#silentMs = 0;
-    for (const position of positions) this.#positions.set(keyOf(position), position);
-    for (const { records, ...source } of partitions) {
-      for (const record of records) this.buffer.push({ position: { ...source, offset: record.offset }, record });
+    try {
+      this.#events.onResponse(response);
+    } catch (error) {
+      return this.end(toError(error));
     }
-    if (recall) {
-      this.#recalling = true;
-      this.buffer = [];
-      this.#flush();
-    }
-    this.notify();
-  }
-
-  #flush(): void {
-    if (this.ended || this.#call.writableEnded) return;
-    const recalled = this.#recalling && this.current.length === 0;
-    this.#call.write({ options: undefined, acknowledgements: [...this.#unsent.values()], recalled });
-    if (recalled) this.#recalling = false;
-    this.#unsent.clear();
-    this.#unsentShare = 0;
-    this.#sentAt = performance.now();
+    this.responses++;
+    this.hasDelivered ||= response.partitions.length > 0;
+    this.#changed.notify();
   }
 }

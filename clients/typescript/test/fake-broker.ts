@@ -1,3 +1,5 @@
+import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import * as grpc from "@grpc/grpc-js";
@@ -5,9 +7,64 @@ import { AuthenticationServiceService, WhoAmIResponse } from "../build/logcluste
 import { ReceiptOutcome } from "../build/logcluster/v1/leases.js";
 import * as wire from "../build/logcluster/v1/messaging.js";
 import { Condition } from "../src/async.js";
+import { contentSize, RecordReader, RecordWriter } from "../src/record-format.js";
 import { type Client, type ClientOptions, connect } from "../src/index.js";
 
 type Reply<I, O> = (request: I) => wire.DeepPartial<O> | Promise<wire.DeepPartial<O>>;
+
+export const SUITE = { concurrency: true, timeout: 60_000 };
+export const GROUP = { group: "g" };
+export const RESET = { code: grpc.status.UNAVAILABLE };
+
+/** Polls for something that the broker does not see. */
+export async function eventually(predicate: () => unknown): Promise<void> {
+  const deadline = performance.now() + 30_000;
+  while (!predicate()) {
+    assert.ok(performance.now() < deadline, `never true: ${predicate}`);
+    await sleep(2);
+  }
+}
+
+/** A promise that the test ends. */
+export function gate() {
+  let open!: () => void;
+  let fail!: (error: unknown) => void;
+  const opened = new Promise<void>((resolve, reject) => ([open, fail] = [resolve, reject]));
+  return { opened, open, fail };
+}
+
+export function recordsOf({ records }: wire.OutgoingBatch) {
+  const found = [];
+  for (const reader = new RecordReader(records!.data); reader.next();) {
+    const timestamp = Number(records!.baseTimestampMs) + reader.timestampDelta;
+    found.push({ ...new RecordReader(reader.data, reader.contentAt).content(), timestamp });
+  }
+  return found;
+}
+
+export const valuesOf = (batch: wire.OutgoingBatch) => recordsOf(batch).map(({ value }) => String(value));
+
+/** A value such as `a:1` has the key `a`. */
+export function delivery(log: (string | null)[], firstOffset = 0, fields: Partial<wire.PartitionRecords> = {}) {
+  const writer = new RecordWriter(0);
+  for (const [offset, text] of log.entries()) {
+    const key = text?.match(/^(\w+):/)?.[1];
+    const content = {
+      key: key ? Buffer.from(key) : null,
+      value: text === null ? null : Buffer.from(text),
+      headers: [],
+    };
+    writer.write(content, contentSize(content), offset, 0);
+  }
+  const batches = [wire.EncodedRecords.create({ data: writer.data, count: log.length })];
+  return wire.PartitionRecords.create({
+    topic: "t",
+    passId: "p",
+    firstOffset: BigInt(firstOffset),
+    batches,
+    ...fields,
+  });
+}
 
 export const never = () => new Promise<never>(() => {});
 
@@ -32,7 +89,7 @@ export function refusal(name: string, facts: Record<string, string> = {}): Parti
 
 /** A unary method that records its calls. It uses up `replies` before it gives its usual reply. */
 class Method<I, O> {
-  readonly calls: (I & { peer: string; at: number })[] = [];
+  readonly calls: (I & { peer: string; at: number; metadata: grpc.Metadata })[] = [];
   readonly replies: Reply<I, O>[] = [];
 
   constructor(
@@ -46,7 +103,7 @@ class Method<I, O> {
   }
 
   handle: grpc.handleUnaryCall<I, O> = (call, done) => {
-    this.calls.push({ ...call.request, peer: call.getPeer(), at: performance.now() });
+    this.calls.push({ ...call.request, peer: call.getPeer(), at: performance.now(), metadata: call.metadata });
     this.changed.notify();
     Promise.resolve((this.replies.shift() ?? this.usual)(call.request)).then(
       (reply) => done(null, this.response.create(reply as wire.DeepPartial<O>)),
@@ -62,6 +119,10 @@ class FakeStream {
 
   get acknowledged(): bigint | undefined {
     return this.requests.flatMap((request) => request.acknowledgements).at(-1)?.offset;
+  }
+
+  get isRecalled(): boolean {
+    return this.requests.some(({ recalled }) => recalled);
   }
 
   write(response: wire.DeepPartial<wire.SubscribeResponse>): void {
@@ -86,12 +147,23 @@ export class FakeBroker implements AsyncDisposable {
   readonly streams: FakeStream[] = [];
   readonly warnings: Error[] = [];
 
-  readonly open = new Method(this.#changed, wire.OpenProducerResponse, (_: wire.OpenProducerRequest) => this.#token());
-  readonly send = new Method(this.#changed, wire.SendResponse, ({ records }: wire.SendRequest) => ({
+  layout = wire.TopicLayout.create({
+    partitionCount: 1,
+    partitioner: "murmur2",
+    maxBatchBytes: 2 ** 21,
+    maxRequestBytes: 2 ** 22,
+  });
+  passId = "p";
+
+  readonly open = new Method(this.#changed, wire.OpenProducerResponse, (_: wire.OpenProducerRequest) => ({
     ...this.#token(),
-    partitions: records.map(() => 0),
-    offsets: records.map((_, index) => BigInt(index)),
+    layout: this.layout,
   }));
+  readonly send = new Method(this.#changed, wire.SendBatchesResponse, ({ batches }: wire.SendBatchesRequest) => ({
+    layout: this.layout,
+    results: batches.map((batch) => this.resultOf(batch)),
+  }));
+  readonly createTopic = new Method(this.#changed, wire.TopicInfo, ({ name }: wire.CreateTopicRequest) => ({ name }));
   readonly receive = new Method(this.#changed, wire.ReceiveResponse, (_: wire.ReceiveRequest) => never());
   readonly settle = new Method(this.#changed, wire.SettleResponse, ({ actions }: wire.SettleRequest) => ({
     outcomes: actions.map(() => ReceiptOutcome.RECEIPT_OUTCOME_DONE),
@@ -109,7 +181,8 @@ export class FakeBroker implements AsyncDisposable {
     });
     server.addService(wire.MessagingServiceService, {
       openProducer: broker.open.handle,
-      send: broker.send.handle,
+      sendBatches: broker.send.handle,
+      createTopic: broker.createTopic.handle,
       subscribe: (call: FakeStream["call"]) => broker.#subscribe(new FakeStream(call)),
       receive: broker.receive.handle,
       settle: broker.settle.handle,
@@ -117,7 +190,13 @@ export class FakeBroker implements AsyncDisposable {
     });
     const port = await promisify(server.bindAsync).call(server, "127.0.0.1:0", grpc.ServerCredentials.createInsecure());
     broker.address = `127.0.0.1:${port}`;
-    broker.client = await connect(broker.address, { onWarning: (each) => broker.warnings.push(each), ...options });
+    broker.client = await connect(broker.address, {
+      onWarning: (each) => broker.warnings.push(each),
+      ...options,
+    }).catch((error) => {
+      server.forceShutdown();
+      throw error;
+    });
     return broker;
   }
 
@@ -126,7 +205,13 @@ export class FakeBroker implements AsyncDisposable {
   }
 
   get sent(): string[][] {
-    return this.send.calls.map(({ records }) => records.map(({ value }) => String(value)));
+    return this.send.calls.map(({ batches }) => batches.flatMap(valuesOf));
+  }
+
+  resultOf({ partitionCount }: wire.OutgoingBatch): wire.DeepPartial<wire.BatchResult> {
+    const { BATCH_OUTCOME_STORED, BATCH_OUTCOME_MISROUTED } = wire.BatchOutcome;
+    const outcome = partitionCount === this.layout.partitionCount ? BATCH_OUTCOME_STORED : BATCH_OUTCOME_MISROUTED;
+    return { outcome, laneToken: this.#token().token };
   }
 
   get settled(): string[] {
@@ -155,10 +240,10 @@ export class FakeBroker implements AsyncDisposable {
     stream.call.on("data", (request: wire.SubscribeRequest) => {
       stream.requests.push(request);
       this.#changed.notify();
-      const records = this.log
-        .map((text, offset) => ({ offset: BigInt(offset), value: text === null ? undefined : Buffer.from(text) }))
-        .filter(({ offset }) => offset > (stream.acknowledged ?? -1n));
-      stream.write(request.options || request.recalled ? { partitions: [{ topic: "t", records }] } : {});
+      if (!request.options && !request.recalled) return stream.write({});
+      const offset = stream.acknowledged ?? -1n;
+      const source = { topic: "t", passId: this.passId, cursor: Buffer.from(`stream ${this.streams.length}`) };
+      stream.write({ partitions: [delivery(this.log, Number(offset) + 1, source)] });
     });
   }
 }

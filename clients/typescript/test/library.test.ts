@@ -11,11 +11,7 @@ import { status } from "@grpc/grpc-js";
 import { ReceiptOutcome } from "../build/logcluster/v1/leases.js";
 import { TransactOutcome } from "../build/logcluster/v1/messaging.js";
 import { bytes, connect, type Handler, json, output, string } from "../src/index.js";
-import { FakeBroker, never, refusal } from "./fake-broker.js";
-
-const SUITE = { concurrency: true, timeout: 60_000 };
-const GROUP = { group: "g" };
-const RESET = { code: status.UNAVAILABLE };
+import { delivery, FakeBroker, GROUP, never, refusal, RESET, SUITE } from "./fake-broker.js";
 
 /** Resolves if the program exits by itself, and without an error. */
 function run(program: string) {
@@ -70,7 +66,7 @@ describe("a client", SUITE, () => {
   it("names the version that it needs", async () => {
     await using broker = await FakeBroker.start();
     broker.transact.fail({ code: status.UNIMPLEMENTED });
-    await assert.rejects(broker.client.transact([]), { name: "UnsupportedVersion", message: /0\.14/ });
+    await assert.rejects(broker.client.transact([]), { name: "UnsupportedVersion", message: /0\.15/ });
   });
 
   it("honors retry_after_ms, and reconnects only if the broker is at fault", async () => {
@@ -97,18 +93,21 @@ describe("a client", SUITE, () => {
 });
 
 describe("a producer", SUITE, () => {
-  it("copies its records, and follows partial responses, sizes and throttling", async () => {
+  it("copies its records, and follows sizes and throttling", async () => {
     await using broker = await FakeBroker.start();
-    broker.send.replies.push(() => ({ partitions: [0], offsets: [0n], throttleMs: 200, maxBytes: 1 }));
+    broker.layout.maxRequestBytes = 1;
+    broker.send.replies.push(({ batches }) => ({ results: [broker.resultOf(batches[0]!)], throttleMs: 200 }));
     const producer = broker.client.producer("t", bytes);
     const buffer = Buffer.alloc(1);
-    for (const letter of "abc") producer.send(buffer.fill(letter));
-    await producer.flush();
-    assert.deepEqual(broker.sent, [["a", "b", "c"], ["b"], ["c"]]);
+    for (const letters of ["ab", "cd"]) {
+      for (const letter of letters) producer.send(buffer.fill(letter));
+      await producer.flush();
+    }
+    assert.deepEqual(broker.sent, [["a"], ["b"], ["c"], ["d"]]);
     assert.ok(broker.send.calls[1]!.at - broker.send.calls[0]!.at > 190);
   });
 
-  it("abandons the token of a failed call, and tells every running flush", async () => {
+  it("abandons the batch of a failed call, and tells every running flush", async () => {
     await using broker = await FakeBroker.start();
     broker.send.fail(RESET, refusal("DiskFull", { code: "1010", topic: "t" }));
     const producer = broker.client.producer("t", string);
@@ -117,10 +116,10 @@ describe("a producer", SUITE, () => {
       [producer.send("a"), producer.flush(), producer.flush()].map((each) => assert.rejects(each, error)),
     );
     await producer.send("b");
-    assert.equal(String(broker.open.calls[1]!.abandonedToken), "token 1");
+    await producer.send("c");
     assert.deepEqual(
-      broker.send.calls.map(({ token, isRetry }) => `${token} ${isRetry}`),
-      ["token 1 false", "token 1 true", "token 2 false"],
+      broker.send.calls.map(({ batches: [batch] }) => `${batch!.laneToken}/${batch!.abandonedCount} ${batch!.isRetry}`),
+      ["/0 false", "/0 true", "/1 false", "token 2/0 false"],
     );
   });
 
@@ -179,7 +178,7 @@ describe("a subscription", SUITE, () => {
     }
     assert.equal(broker.stream.acknowledged, 0n);
     const subscription = await broker.client.subscribe("t", string, GROUP);
-    await subscription.receive(1);
+    assert.equal((await subscription.receive(1))?.length, 1);
     await assert.rejects(subscription.receive(1, stop));
     assert.equal((await subscription.receive(1))?.[0]?.offset, 0n);
   });
@@ -189,11 +188,12 @@ describe("a subscription", SUITE, () => {
     const producer = broker.client.producer("u", json());
     let closing;
     for await (const { offset } of await broker.client.subscribe("t", string, GROUP)) {
-      producer.send(undefined);
+      const sending = producer.send(undefined);
       if (offset === 1n) closing = broker.client.close();
       await sleep(1);
       await assert.rejects(producer.flush(), { name: "InvalidRecord" });
       await producer.flush();
+      await assert.rejects(sending);
     }
     await closing;
   });
@@ -233,7 +233,7 @@ describe("a subscription", SUITE, () => {
   it("reports a last commit that has failed", async () => {
     await using broker = await FakeBroker.start();
     const subscription = await broker.client.subscribe("t", string, GROUP);
-    await subscription.receive();
+    assert.equal((await subscription.receive())?.length, 3);
     broker.streamRefusal = refusal("GroupAuthorizationFailed");
     broker.stream.fail(RESET);
     subscription.ack();
@@ -290,7 +290,7 @@ describe("a subscription", SUITE, () => {
       if (state === "reconnecting") broker.stream.fail(RESET);
       do await assert.rejects(subscription.receive(1, { signal: AbortSignal.timeout(20) }), { name: "TimeoutError" });
       while (state === "reconnecting" && broker.streams.length < 2);
-      broker.stream.write({ partitions: [{ topic: "t", records: [{ value: Buffer.from("a") }] }] });
+      broker.stream.write({ partitions: [delivery(["a"])] });
       assert.equal((await subscription.receive())?.[0]?.value, "a");
     });
   }
@@ -319,14 +319,14 @@ describe("a subscription", SUITE, () => {
     assert.equal(broker.stream.acknowledged, undefined);
   });
 
-  it("refuses a second reader", async () => {
+  it("fails a waiting read when another one begins", async () => {
     await using broker = await FakeBroker.start();
     broker.log = [];
     const subscription = await broker.client.subscribe("t", string);
-    const first = subscription.receive();
-    await assert.rejects(subscription.receive(), /one reader/);
+    const [first, second] = [subscription.receive(), subscription.receive()];
+    await assert.rejects(first, /one reader/);
     await subscription.close();
-    assert.equal(await first, undefined);
+    assert.equal(await second, undefined);
   });
 });
 
@@ -348,7 +348,7 @@ describe("a transaction", SUITE, () => {
       sleep(100).then(() => ({ outcome: TransactOutcome.TRANSACT_OUTCOME_COMMITTED })),
     );
     const subscription = await broker.client.subscribe("t", string, GROUP);
-    await subscription.receive(1);
+    assert.equal((await subscription.receive(1))?.length, 1);
     void subscription.transact([]);
     assert.equal((await subscription.receive())?.[0]?.offset, 1n);
   });
@@ -356,7 +356,7 @@ describe("a transaction", SUITE, () => {
   it("reuses neither the inputs nor the token after an unknown outcome", async () => {
     await using broker = await FakeBroker.start();
     const subscription = await broker.client.subscribe("t", string, GROUP);
-    await subscription.receive();
+    assert.equal((await subscription.receive())?.length, 3);
     broker.transact.replies.push(() => ({ token: Buffer.from("a"), outcome: TransactOutcome.TRANSACT_OUTCOME_REPEAT }));
     broker.transact.fail({ code: status.UNKNOWN });
     await assert.rejects(subscription.transact([]), { definite: false });
@@ -364,7 +364,7 @@ describe("a transaction", SUITE, () => {
     await broker.client.transact([]);
     assert.deepEqual(
       broker.transact.calls.map(({ token, acknowledgements }) => `${token}:${acknowledgements.length}`),
-      [":3", "a:3", ":0"],
+      [":2", "a:2", ":0"],
     );
   });
 });

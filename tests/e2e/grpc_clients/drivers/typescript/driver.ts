@@ -1,4 +1,6 @@
 // The protocol is described in ../README.md.
+import { AsyncLocalStorage } from "node:async_hooks";
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
@@ -6,6 +8,7 @@ import {
   type Client,
   type Codec,
   connect,
+  type Delivery,
   type Job,
   json,
   LogClusterError,
@@ -16,12 +19,27 @@ import {
   type SendOptions,
   string,
   type Subscription,
+  type TopicInfo,
 } from "@logcluster/grpc";
 
 type Request = Record<string, any>;
-type Reader = { subscription: Subscription<unknown>; stop: AbortController; close(): Promise<void> };
-type Running = { job: Job<unknown>; resolve(): void; reject(error: Error): void };
+type Reader = {
+  subscription: Subscription<unknown>;
+  stop: AbortController;
+  /** With manual acknowledgements, by partition and offset. */
+  held: Map<string, Delivery<unknown>> | undefined;
+  close(): Promise<void>;
+};
+type Running<M = Job<unknown>> = {
+  job: M;
+  /** Calls a function as the handler. */
+  enter<R>(callback: () => R): R;
+  resolve(): void;
+  reject(error: Error): void;
+};
 type Worker = { started: AsyncIterator<Running>; done: Promise<void>; close(): Promise<void> };
+
+class BadAddress extends Error {}
 
 const objects = new Map<number, any>();
 const running = new Map<number, AbortController>();
@@ -42,6 +60,9 @@ function optionsOf(record: Request): SendOptions {
     timestamp: record.timestamp_ms,
     partition: record.partition,
     delayMs: record.delay_ms,
+    priority: record.priority,
+    ttlMs: record.ttl_ms,
+    messageId: record.message_id,
   };
 }
 
@@ -63,47 +84,95 @@ function startOf({ latest, offset, timestamp_ms }: Request) {
   return latest ? "latest" : undefined;
 }
 
+function topicOf({ name, config, partitions }: TopicInfo) {
+  return { name, config, partitions: partitions.map(({ inSync, ...rest }) => ({ ...rest, in_sync: inSync })) };
+}
+
+/** Starts a worker or concurrent processing, whose handlers wait for `take` and `finish`. */
+function serve(run: (handler: (job: unknown) => Promise<void>, signal: AbortSignal) => Promise<void>): Worker {
+  const stop = new AbortController();
+  const started = new Readable({ objectMode: true, read() {} });
+  const handler = (job: unknown) =>
+    new Promise<void>((resolve, reject) => {
+      started.push({ job, enter: AsyncLocalStorage.snapshot(), resolve, reject } satisfies Running<unknown>);
+    });
+  const done = run(handler, stop.signal);
+  void Promise.allSettled([done]).then(() => started.push(null));
+  const close = () => {
+    stop.abort();
+    return done;
+  };
+  return { started: started.iterator(), done, close };
+}
+
 const ACTIONS: Record<string, (target: any, request: Request, signal: AbortSignal) => unknown> = {
-  async connect(_, { id, address, ca_file, user, password, timeout_ms }) {
+  async connect(_, request) {
+    const { id, address, ca_file, user, password } = request;
+    const { password_file: passwordFile, client_id: clientId, timeout_ms: timeoutMs } = request;
     const tls = ca_file ? { ca: readFileSync(ca_file) } : false;
-    objects.set(id, await connect(address, { tls, user, password, timeoutMs: timeout_ms }));
+    objects.set(id, await connect(address, { tls, user, password, passwordFile, clientId, timeoutMs }));
+  },
+  create_topic: (client: Client, { name, partitions, config, exist_ok: existOk }) =>
+    client.createTopic(name, { partitions, config, existOk }).then(topicOf),
+  describe_topic: (client: Client, { name }) => client.describeTopic(name).then(topicOf),
+  async lag(client: Client, { group }) {
+    return (await client.lag(group)).map(({ endOffset, ...rest }) => ({ ...rest, end_offset: endOffset }));
   },
   producer(client: Client, request) {
     objects.set(request.id, client.producer(request.topic, codecOf(request)));
   },
-  async send(producer: Producer<unknown>, { records, wait = true }, signal) {
-    const results = records.map((each: Request) => producer.send(each.value ?? null, optionsOf(each)).catch(failed));
-    if (!wait) return producer.ready({ signal });
-    await producer.flush({ signal }).catch(() => signal.throwIfAborted()); // The results have the failures.
-    return Promise.all(results);
+  send(producer: Producer<unknown>, { records, wait = true, as }, signal) {
+    const send = () => {
+      const results = (records as Request[]).map((each) => producer.send(each.value ?? null, optionsOf(each)));
+      if (!wait) return producer.ready({ signal });
+      const cancelled = once(signal, "abort").then(() => signal.throwIfAborted());
+      return Promise.race([Promise.all(results.map((result) => result.then(undefined, failed))), cancelled]);
+    };
+    return as === undefined ? send() : (objects.get(as) as Running).enter(send);
   },
   flush: (producer: Producer<unknown>) => producer.flush(),
   async subscribe(client: Client, request) {
     const { id, topic, group, partitions, max_unacknowledged: maxUnacknowledged, skip_deleted: skipDeleted } = request;
     const stop = new AbortController();
     const start = startOf(request);
-    const options = { group, partitions, maxUnacknowledged, skipDeleted, start, signal: stop.signal } as const;
+    const manualAck = request.manual_ack;
+    const options = {
+      group,
+      partitions,
+      maxUnacknowledged,
+      skipDeleted,
+      manualAck,
+      start,
+      signal: stop.signal,
+    } as const;
     const subscription = await client.subscribe(topic, codecOf(request), options);
-    objects.set(id, { subscription, stop, close: () => subscription.close() } satisfies Reader);
+    const held = manualAck ? new Map() : undefined;
+    objects.set(id, { subscription, stop, held, close: () => subscription.close() } satisfies Reader);
   },
-  async next({ subscription, stop }: Reader, { batch }, signal) {
+  async next({ subscription, stop, held }: Reader, { batch }, signal) {
     signal.onabort = () => stop.abort();
-    return (await subscription.receive(batch ? undefined : 1))?.map(incoming);
+    const messages = await subscription.receive(batch ? undefined : 1);
+    for (const message of messages ?? []) held?.set(`${message.partition}/${message.offset}`, message);
+    return messages?.map(incoming);
   },
-  ack: ({ subscription }: Reader) => subscription.ack(),
+  ack({ subscription, held }: Reader, { partition, offset }) {
+    const name = `${partition}/${offset}`;
+    (held?.get(name) ?? subscription).ack();
+    held?.delete(name);
+  },
+  process({ subscription }: Reader, { id, concurrency, retry, time_limit_ms: timeLimitMs }) {
+    objects.set(
+      id,
+      serve((handler, signal) => subscription.process(handler, { concurrency, retry, timeLimitMs, signal })),
+    );
+  },
   work(client: Client, request) {
-    const { id, topic, group, concurrency, lease_ms: leaseMs } = request;
-    const stop = new AbortController();
-    const started = new Readable({ objectMode: true, read() {} });
-    const handler = (job: Job<unknown>) =>
-      new Promise<void>((resolve, reject) => started.push({ job, resolve, reject } satisfies Running));
-    const done = client.work(topic, codecOf(request), { group, concurrency, leaseMs, signal: stop.signal }, handler);
-    void Promise.allSettled([done]).then(() => started.push(null));
-    const close = () => {
-      stop.abort();
-      return done;
-    };
-    objects.set(id, { started: started.iterator(), done, close } satisfies Worker);
+    const { id, topic, group, concurrency, lease_ms: leaseMs, time_limit_ms: timeLimitMs } = request;
+    const options = { group, concurrency, leaseMs, timeLimitMs };
+    objects.set(
+      id,
+      serve((handler, signal) => client.work(topic, codecOf(request), { ...options, signal }, handler)),
+    );
   },
   async take(worker: Worker, { id }) {
     const next = await worker.started.next();
@@ -117,7 +186,11 @@ const ACTIONS: Record<string, (target: any, request: Request, signal: AbortSigna
     if (action === "retry") return job.retry({ delayMs, reason });
     return action === "reject" ? job.reject(reason) : job.extend(delayMs);
   },
-  finish: ({ resolve, reject }: Running, { fail }) => (fail ? reject(new Error(fail)) : resolve()),
+  finish({ resolve, reject }: Running, { fail, raise }) {
+    if (raise) reject(new BadAddress(fail));
+    else if (fail) reject(new Error(fail));
+    else resolve();
+  },
   lost: ({ job }: Running) => job.signal.aborted,
   transact(client: Client, { inputs = [], outputs = [] }) {
     const all = outputs.map((each: Request) => output(each.topic, codecOf({}), each.value ?? null, optionsOf(each)));
@@ -126,7 +199,9 @@ const ACTIONS: Record<string, (target: any, request: Request, signal: AbortSigna
     return (job ?? subscription).transact(all);
   },
   cancel: (_, { on }) => running.get(on)?.abort(),
-  close: (target) => (target.close ? target.close() : target.flush()), // A producer has nothing to release.
+  close(target, { deadline_ms: timeoutMs }) {
+    return target.close ? target.close({ timeoutMs }) : target.flush(); // A producer has nothing to release.
+  },
 };
 
 async function respond(request: Request): Promise<void> {
