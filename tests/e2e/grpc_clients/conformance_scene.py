@@ -20,6 +20,7 @@ from logcluster.client.records import ConsumerRecord
 
 PASSWORD = "a password: for tests"
 PATIENCE_S = 45
+LIBRARY_LANGUAGES = [pytest.param("go", id="golang"), "typescript", "java"]
 TOO_LARGE = random.Random(1).randbytes(2_000)
 FORBIDDEN = "forbidden"
 """A topic for which the libraries' user has no rights."""

@@ -1,12 +1,14 @@
 """The cluster, the drivers and the scene of the conformance tests. Each file has its own cluster and drivers."""
 
 import asyncio
+import sys
 from contextlib import AsyncExitStack
 from itertools import count
+from pathlib import Path
 
 import pytest
 import pytest_asyncio
-from conformance_scene import FORBIDDEN, PASSWORD, Scene
+from conformance_scene import FORBIDDEN, LIBRARY_LANGUAGES, PASSWORD, Scene
 from grpc_programs import built
 from support.cluster.certificate_files import Files
 
@@ -59,6 +61,12 @@ async def python(brokers):
         yield client
 
 
+def command_of(language):
+    if language == "python":
+        return sys.executable, str(Path(__file__).parent / "drivers/python/driver.py")
+    return LIBRARIES[language].command(built(LIBRARIES[language]))
+
+
 @shared
 async def driver_of():
     """A parametrized fixture would restart the drivers whenever the random order changes the language."""
@@ -68,23 +76,28 @@ async def driver_of():
         if language not in drivers:
             drivers[language] = None
             try:
-                directory = await asyncio.to_thread(built, LIBRARIES[language])
+                command = await asyncio.to_thread(command_of, language)
             except pytest.skip.Exception:
                 del drivers[language]
                 raise
-            drivers[language] = await stack.enter_async_context(run_driver(LIBRARIES[language].command(directory)))
+            drivers[language] = await stack.enter_async_context(run_driver(command))
         return drivers[language] or pytest.fail("the build has failed; see the first error")
 
     async with AsyncExitStack() as stack:
         yield get
 
 
-@pytest_asyncio.fixture(loop_scope="module", params=[pytest.param("go", id="golang"), "typescript", "java"])
-async def scene(request, driver_of, brokers, python, files):
-    driver = await driver_of(request.param)
+@pytest.fixture(params=LIBRARY_LANGUAGES)
+def language(request):
+    return request.param
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def scene(language, driver_of, brokers, python, files):
+    driver = await driver_of(language)
     addresses = [("127.0.0.1", int(each.rpartition(":")[2])) for each in brokers.bootstrap.split(",")]
     async with LoadBalancer(addresses) as balancer:
-        scene = Scene(f"app.{next(NUMBERS)}", request.param, python, driver, balancer, str(files.ca_file))
+        scene = Scene(f"app.{next(NUMBERS)}", language, python, driver, balancer, str(files.ca_file))
         scene.client = await scene.connect()
         yield scene
         balancer.is_down = False

@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 from conformance_scene import (
     FORBIDDEN,
+    LIBRARY_LANGUAGES,
     PASSWORD,
     TOO_LARGE,
     error_of,
@@ -24,6 +25,11 @@ from chaos.foreign.driver import record_of
 from logcluster import Acl, AclOperation, ResourceType
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.asyncio(loop_scope="module")]
+
+
+@pytest.fixture(params=[*LIBRARY_LANGUAGES, "python"])
+def language(request):
+    return request.param
 
 
 @asynccontextmanager
@@ -222,6 +228,7 @@ async def test_a_handover_waits_for_running_tasks_and_repeats_nothing(scene):
     assert sorted(values) == numbers(2, 4)
 
 
+@pytest.mark.parametrize("language", LIBRARY_LANGUAGES)  # Python's membership does not end with a connection
 @scenario
 async def test_a_member_reconnects_during_a_record_and_its_transaction_commits(scene):
     await scene.create(*numbers(2))
