@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import grpc
+
 from logcluster.api.deadlines import remaining_ms
 from logcluster.api.leases.service import RECEIPT_OUTCOMES, add_leases
 from logcluster.messaging.backend import Backend
@@ -14,6 +16,8 @@ from logcluster.messaging.topics import Topics
 from logcluster.messaging.transacting import Transacting
 from logcluster.messaging.working import Working
 from logcluster.rpc.callers import caller_of
+from logcluster.rpc.large_requests import parsed_in_steps
+from logcluster.wire.batch_requests import SplitRequest, split_request
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, messaging_pb2_grpc
 
 
@@ -45,8 +49,9 @@ class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
     async def Send(self, request: pb.SendRequest, context: Any) -> pb.SendResponse:  # noqa: N802
         return await self._sending.send(caller_of(context), request, timeout_ms=remaining_ms(context))
 
-    async def SendBatches(self, request: pb.SendBatchesRequest, context: Any) -> pb.SendBatchesResponse:  # noqa: N802
-        return await self._batch_sending.send(caller_of(context), request, timeout_ms=remaining_ms(context))
+    async def SendBatches(self, request: pb.SendBatchesRequest | SplitRequest, context: Any) -> pb.SendBatchesResponse:  # noqa: N802
+        split = request if isinstance(request, SplitRequest) else SplitRequest(request, {})
+        return await self._batch_sending.send(caller_of(context), split, timeout_ms=remaining_ms(context))
 
     async def Receive(self, request: pb.ReceiveRequest, context: Any) -> pb.ReceiveResponse:  # noqa: N802
         work = await self._working.receive(caller_of(context), request, context.time_remaining)
@@ -71,3 +76,19 @@ class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
 
     async def DescribeLag(self, request: pb.DescribeLagRequest, context: Any) -> pb.DescribeLagResponse:  # noqa: N802
         return await self._lag.describe(caller_of(context), request, timeout_ms=remaining_ms(context))
+
+
+def send_batches_handler(servicer: MessagingServicer) -> Any:
+    """Replaces the generated handler, which would copy the records."""
+    parse = parsed_in_steps(pb.SendBatchesRequest.FromString)
+    assert parse is not None
+
+    def deserialize(data: Any) -> Any:
+        # The lane may pass a view of a buffer that it uses again.
+        return (split_request(data) if type(data) is bytes else None) or parse(data)
+
+    return grpc.unary_unary_rpc_method_handler(
+        servicer.SendBatches,
+        request_deserializer=deserialize,
+        response_serializer=pb.SendBatchesResponse.SerializeToString,
+    )

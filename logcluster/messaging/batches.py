@@ -47,7 +47,7 @@ _HEADER_OVERHEAD_BYTES: Final = 12
 class Encoded(NamedTuple):
     """Records that a client has encoded."""
 
-    data: bytes
+    data: Buffer
     record_count: int
     base_timestamp_ms: int
     max_timestamp_ms: int

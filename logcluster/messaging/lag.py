@@ -129,7 +129,7 @@ async def _unread(
         starts, ends = await admin.list_offsets(topic, "earliest"), await admin.list_offsets(topic, "latest")
         for partition, end in enumerate(ends):
             start = starts[partition] if partition < len(starts) else 0
-            lag = unread_records(committed.get(TopicPartition(topic, partition), 0), start, end)
+            lag = unread_records(committed.get(TopicPartition(topic, partition), 0), start, end) or 0
             lags.append(pb.PartitionLag(topic=topic, partition=partition, end_offset=end, lag=lag))
     return lags
 

@@ -36,6 +36,7 @@ from logcluster.record.header import HEADER_SIZE_BYTES
 from logcluster.runtime.fan_out import fan_out
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.wakeups import Signal
+from logcluster.wire.batch_requests import SplitRequest
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 
 BATCHES_MAX: Final = 1_000
@@ -83,14 +84,14 @@ class BatchSending:
     def __init__(self, backend: Backend, *, ids: ProducerIds, quotas: Quotas, unpacking: Unpacking) -> None:
         self._backend, self._ids, self._quotas, self._unpacking = backend, ids, quotas, unpacking
 
-    async def send(self, caller: Caller, request: pb.SendBatchesRequest, *, timeout_ms: int) -> pb.SendBatchesResponse:
+    async def send(self, caller: Caller, split: SplitRequest, *, timeout_ms: int) -> pb.SendBatchesResponse:
         """Store batches. Cancellation: any of them may be stored."""
-        backend = self._backend
+        backend, request = self._backend, split.message
         backend.admit(caller)
         deadline_ms = backend.clock.monotonic_ms() + working_ms(timeout_ms)
         backend.access.check(caller, Operation.WRITE_TOPIC, request.topic)
         await backend.turns.begin(_BATCH_COST * min(len(request.batches), BATCHES_MAX))
-        entries = _entries_of(request, now_ms=stamp_ms(backend.clock))
+        entries = _entries_of(split, now_ms=stamp_ms(backend.clock))
         topic = await self._current_topic(caller, request.topic, entries)
         await self._renew([entry for entry in entries if not entry.token.is_usable(topic.topic_id)], topic)
         for entry in entries:
@@ -175,11 +176,11 @@ class BatchSending:
         self, caller: Caller, topic: TopicImage, progress: Signal, deadline_ms: int, entry: _Entry
     ) -> None:
         batch, backoff = entry.batch, Backoff(50, 1_000)
-        assert entry.results is not None
+        assert entry.results is not None and batch.given is not None
         while True:
             try:
                 await self._unpacking.store(
-                    caller, topic, entry.sent, entry.token, entry.results, deadline_ms=deadline_ms
+                    caller, topic, entry.sent, batch.given, entry.token, entry.results, deadline_ms=deadline_ms
                 )
                 batch.is_stored, batch.error = True, None
             except LogClusterError as error:
@@ -206,14 +207,15 @@ class BatchSending:
             await progress.wait(until_ms - now_ms)
 
 
-def _entries_of(request: pb.SendBatchesRequest, *, now_ms: int) -> list[_Entry]:
+def _entries_of(split: SplitRequest, *, now_ms: int) -> list[_Entry]:
     """Raise if the call as a whole is invalid."""
+    request = split.message
     if len(request.batches) > BATCHES_MAX:
         raise InvalidRequest(f"a call can have at most {BATCHES_MAX:,} batches, not {len(request.batches):,}")
     first_token = first_lane_token(decode_token(request.token))
     entries: dict[Lane, _Entry] = {}
     size_bytes = 0
-    for sent in request.batches:
+    for position, sent in enumerate(request.batches):
         lane, records = Lane(sent.partition, is_delayed=bool(sent.deliver_at_ms)), sent.records
         if lane in entries:
             raise InvalidRequest(f"the call has two batches for the same lane of partition {lane.partition}")
@@ -224,7 +226,7 @@ def _entries_of(request: pb.SendBatchesRequest, *, now_ms: int) -> list[_Entry]:
         token = token.after_unstored(sent.abandoned_count)
         has_times = records.HasField("base_timestamp_ms")
         times = (records.base_timestamp_ms, records.max_timestamp_ms) if has_times else (now_ms, now_ms)
-        encoded = Encoded(records.data, records.count, *times)
+        encoded = Encoded(split.data.get(position) or records.data, records.count, *times)
         if (size_bytes := size_bytes + len(encoded.data)) > CALL_SIZE_BYTES_MAX:
             raise errors.MessageTooLarge(f"the batches of a call can have at most {CALL_SIZE_BYTES_MAX:,} bytes")
         results = RecordResults() if lane.is_delayed or sent.has_message_ids else None

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import cast
 
 from logcluster.broker.requests.access import Operation
 from logcluster.broker.requests.admin import AdminRequests
-from logcluster.core.controller.requests import CreateTopics, NewTopic
+from logcluster.core.controller.requests import CreateTopics, NewTopic, TopicResult
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.send_responses import working_ms
@@ -32,9 +33,9 @@ class Topics:
             replication_factor=request.replication_factor,
             config=dict(request.config),
         )
-        results = await self._admin.repeating().change(caller, CreateTopics(topics=(new,)))
-        assert isinstance(results, tuple)
-        (result,) = results
+        (result,) = cast(
+            tuple[TopicResult, ...], await self._admin.repeating().change(caller, CreateTopics(topics=(new,)))
+        )
         if isinstance(result.error, TopicAlreadyExists) and (request.exist_ok or request.is_retry):
             backend.access.check(caller, Operation.DESCRIBE_TOPIC, name)
         elif result.error is not None:

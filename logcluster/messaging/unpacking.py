@@ -14,7 +14,7 @@ from logcluster.core.messaging.lane_tokens import LaneToken
 from logcluster.core.messaging.producer_tokens import layout_of
 from logcluster.core.metadata.image import TopicImage
 from logcluster.messaging.backend import Backend
-from logcluster.messaging.batches import pack
+from logcluster.messaging.batches import Encoded, pack
 from logcluster.messaging.scheduling import Scheduling
 from logcluster.model.caller import Caller
 from logcluster.model.errors import InvalidRecord, LogClusterError, UnknownTopicId
@@ -57,6 +57,7 @@ class Unpacking:
         caller: Caller,
         topic: TopicImage,
         sent: pb.OutgoingBatch,
+        encoded: Encoded,
         token: LaneToken,
         results: RecordResults,
         *,
@@ -65,7 +66,7 @@ class Unpacking:
         """Complete `results`. After an error, another call continues them. Cancellation: any record may be stored."""
         backend = self._backend
         builder = BatchBuilder(compression=Compression.NONE, size_bytes_max=BATCH_SIZE_BYTES_MAX)
-        builder.adopt(sent.records.data, sent.records.count, base_timestamp_ms=0, max_timestamp_ms=0)
+        builder.adopt(encoded.data, encoded.record_count, base_timestamp_ms=0, max_timestamp_ms=0)
         data = builder.build()
         header = validate_batch(data, size_bytes_max=BATCH_SIZE_BYTES_MAX)
         await run_in_turns(check_in_steps(BatchRecords(data, header)), backend.turns)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.api.messaging_service import MessagingServicer
+from logcluster.api.messaging_service import MessagingServicer, send_batches_handler
 from logcluster.api.subscribe_stream import SERVICE, subscribe_handler
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.lag import Lag
@@ -78,7 +78,8 @@ class Messaging(Component):
             lag=Lag(self.backend),
         )
         subscribe = subscribe_handler(self.backend, None if server.grpc is None else server.grpc.streams)
-        with replacing_handlers(server.transport, SERVICE, {"Subscribe": subscribe}):
+        handlers = {"Subscribe": subscribe, "SendBatches": send_batches_handler(servicer)}
+        with replacing_handlers(server.transport, SERVICE, handlers):
             server.add_public(add_MessagingServiceServicer_to_server, servicer)
 
     async def start(self) -> None:

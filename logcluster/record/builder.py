@@ -163,7 +163,7 @@ class BatchBuilder:
         self._base_timestamp_ms, self._max_timestamp_ms = timestamps[0], max(timestamps)
         self.record_count = len(records)
 
-    def adopt(self, records: bytes, count: int, *, base_timestamp_ms: int, max_timestamp_ms: int) -> None:
+    def adopt(self, records: Buffer, count: int, *, base_timestamp_ms: int, max_timestamp_ms: int) -> None:
         """Put encoded records into an empty batch, without reading or copying them."""
         self._run, self._parts, self.record_count = None, [records], count
         self._parts_size_bytes = HEADER_SIZE_BYTES + len(records)
