@@ -13,7 +13,7 @@ from logcluster.metrics.queue_depths import QueueDepths
 from logcluster.node.queues import Queues
 from logcluster.overview import backlog_checks
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
-from tests.simulation.messaging.test_work import scenario, seen
+from tests.support.sim.work import scenario, seen
 
 LIMITED = {"delivery_time_limit_ms": 10_000, "retry_errors": "TimeLimitExceeded=reject"}
 

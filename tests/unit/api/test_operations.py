@@ -177,7 +177,7 @@ def servicers(access: Access) -> dict[str, Any]:
             turns=LoopBudget(),
         ),
         "LeaseService": LeaseServicer(
-            LeaseRequests(beyond, beyond, image=beyond, access=access, quotas=beyond, storage=beyond),
+            LeaseRequests(beyond, beyond, beyond, image=beyond, access=access, quotas=beyond, storage=beyond),
             turns=LoopBudget(),
         ),
         "BackupStateService": BackupStateServicer(BackupStateRequests(beyond, beyond, beyond, beyond, access=access)),

@@ -113,7 +113,7 @@ class Cluster(FakeCluster):
         topics = {"jobs": SimpleNamespace(name="jobs", topic_id=b"id", partitions=range(3))}
         image: Any = SimpleNamespace(topic_by_name=topics.get)
         requests = LeaseRequests(
-            self.leaders, None, image=lambda: image, access=self.policy, quotas=self.policy, storage=self.policy
+            self.leaders, None, None, image=lambda: image, access=self.policy, quotas=self.policy, storage=self.policy
         )
         self.service = LeaseServicer(requests, turns=LoopBudget())
         for method in ("ReceiveLeases", "DeleteLeases", "ChangeLeases", "AppendOnce"):
