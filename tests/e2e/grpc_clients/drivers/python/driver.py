@@ -5,10 +5,18 @@ import contextvars
 import json
 import sys
 from base64 import b64decode, b64encode
+from typing import NamedTuple
 
 import logcluster
 
 objects = {}
+
+
+class Opened(NamedTuple):
+    """An object that later requests can name, and the result of the request that has opened it."""
+
+    target: object
+    result: object = None
 
 
 class BadAddress(Exception):
@@ -52,30 +60,30 @@ def error_of(error):
     return {"name": type(error).__name__, "message": str(error)}
 
 
-async def connect(id, address, ca_file, **options):
-    objects[id] = await logcluster.connect(address, tls=logcluster.Tls(ca_file=ca_file), **options).__aenter__()
+async def connect(address, ca_file, **options):
+    return Opened(await logcluster.connect(address, tls=logcluster.Tls(ca_file=ca_file), **options).__aenter__())
 
 
-async def create_topic(id, on, name, **options):
+async def create_topic(on, name, **options):
     await on.admin.create_topic(name, **options)
-    return await describe_topic(id, on, name)
+    return await describe_topic(on, name)
 
 
-async def describe_topic(id, on, name):
+async def describe_topic(on, name):
     topic, config = await on.admin.describe_topic(name), await on.admin.describe_config(name)
     partitions = [{"partition": index, "replicas": one.replicas} for index, one in enumerate(topic.partitions)]
     return {"name": name, "partitions": partitions, "config": {key: entry.value for key, entry in config.items()}}
 
 
-async def lag(id, on, group):
+async def lag(on, group):
     return [{"end_offset": one.end_offset, "lag": one.records} for one in await on.admin.groups.lag(group)]
 
 
-async def producer(id, on, topic):
-    objects[id] = await on.producer(compression="none").__aenter__(), topic
+async def producer(on, topic):
+    return Opened((await on.producer(compression="none").__aenter__(), topic))
 
 
-async def send(id, on, records, wait=True, **options):
+async def send(on, records, wait=True, **options):
     (opened, topic), futures = on, []
     context = objects[options["as"]].context if "as" in options else contextvars.copy_context()
     for record in records:
@@ -92,62 +100,65 @@ async def result_of(future):
     return {"partition": ack.partition, "offset": ack.offset, "duplicate": ack.is_duplicate}
 
 
-async def flush(id, on):
+async def flush(on):
     await on[0].flush()
 
 
-async def subscribe(id, on, topic, max_unacknowledged=None, **options):
-    objects[id] = await on.consumer(topic, start="earliest", **options).__aenter__()
+async def subscribe(on, topic, max_unacknowledged=None, **options):
+    return Opened(await on.consumer(topic, start="earliest", **options).__aenter__())
 
 
-async def next_record(id, on):
+async def next_record(on):
     (record,) = await on.read(1)
     objects[on, record.partition, record.offset] = record
     return [incoming(record)]
 
 
-async def ack(id, on, partition, offset):
+async def ack(on, partition, offset):
     on.ack(objects[on, partition, offset])
 
 
-async def process(id, on, concurrency, retry=False):
-    objects[id] = Handlers(on, concurrency=concurrency, on_error="retry" if retry else "stop")
+async def process(on, concurrency, retry=False):
+    return Opened(Handlers(on, concurrency=concurrency, on_error="retry" if retry else "stop"))
 
 
-async def work(id, on, topic, group, concurrency, lease_ms=None, time_limit_ms=None):
+async def work(on, topic, group, concurrency, lease_ms=None, time_limit_ms=None):
     queue = await on.queue(topic, group=group, processing_timeout_ms=time_limit_ms).__aenter__()
-    objects[id] = Handlers(queue, concurrency=concurrency)
+    return Opened(Handlers(queue, concurrency=concurrency))
 
 
-async def take(id, on):
+async def take(on):
     if (handling := await on.started.get()) is None:
         return await on.running
-    objects[id] = handling
-    return incoming(handling.record)
+    return Opened(handling, incoming(handling.record))
 
 
-async def finish(id, on, fail=None, **options):
+async def finish(on, fail=None, **options):
     if fail is None:
         on.outcome.set_result(None)
     else:
         on.outcome.set_exception((BadAddress if options.get("raise") else RuntimeError)(fail))
 
 
-async def lost(id, on):
+async def lost(on):
     return on.is_cancelled
 
 
-async def close(id, on, deadline_ms=None):
+async def close(on, deadline_ms=None):
     await on.close(timeout_ms=deadline_ms)
 
 
-async def serve(do, id, **fields):
+async def serve(do, **fields):
+    response = {"id": fields.pop("id")}
     try:
         if "on" in fields:
             fields["on"] = objects[fields["on"]]
-        response = {"id": id, "ok": await globals()["next_record" if do == "next" else do](id, **fields)}
+        result = await globals()["next_record" if do == "next" else do](**fields)
+        if isinstance(result, Opened):
+            objects[response["id"]], result = result
+        response["ok"] = result
     except Exception as error:
-        response = {"id": id, "error": error_of(error)}
+        response["error"] = error_of(error)
     print(json.dumps(response, default=lambda data: b64encode(data).decode()), flush=True)
 
 
