@@ -26,6 +26,11 @@ test("JSON keeps every digit of an integer", () => {
   assert.throws(() => written(undefined), TypeError);
 });
 
+test("a large integer is found behind millions of escapes", () => {
+  const value = ["\n".repeat(4_000_000), 2n ** 60n];
+  assert.deepEqual(read(written(value)), value);
+});
+
 test("plain and framed codecs refuse each other's values", () => {
   assert.throws(() => json().decode(hex("00 00000007 31")), /registry codec/);
   assert.throws(() => protobuf(DoubleValueSchema).decode(hex("00 00000007 00")), /registry codec/);

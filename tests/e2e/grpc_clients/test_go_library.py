@@ -24,11 +24,11 @@ def run(*command, cwd=LIBRARY):
 
 
 def test_unit_tests_pass():
-    run("go", "test", *GO_FLAGS, "-vet=off", "-timeout=2m")
+    run("go", "test", *GO_FLAGS, "-vet=off", "-timeout=2m", ".", "../registry")
 
 
 def test_sources_are_formatted():
-    assert not run("gofmt", "-l", LIBRARY, f"{DRIVERS}/go", "examples/orders/go", "bench/messaging_load", cwd=ROOT)
+    assert not run("gofmt", "-l", "clients/go", "tests/e2e/grpc_clients", "examples/orders/go", "bench", cwd=ROOT)
 
 
 def test_package_version_changes_with_the_sources(tmp_path):
@@ -50,7 +50,7 @@ def test_error_names_and_codes_are_those_of_the_broker():
 
 @pytest.mark.long
 def test_vet_and_the_race_detector_find_nothing():
-    run("go", "test", "-race", "-vet=all", "-count=3")
+    run("go", "test", "-race", "-vet=all", "-count=3", ".", "../registry")
 
 
 @pytest.mark.long
