@@ -8,6 +8,7 @@ import (
 	"net"
 	"path"
 	"reflect"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,6 +38,7 @@ type broker struct {
 	*testing.T
 	config logcluster.Config
 	client *logcluster.Client
+	layout *pb.TopicLayout
 	calls  map[string]chan *call
 	dials  atomic.Int32
 	down   atomic.Bool
@@ -51,8 +53,8 @@ type call struct {
 func scenario(t *testing.T, name string, test func(*broker), configure ...func(*logcluster.Config)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			b := &broker{T: t, calls: map[string]chan *call{}}
-			for _, method := range []string{"OpenProducer", "Send", "Subscribe", "Receive", "Settle", "Transact"} {
+			b := &broker{T: t, layout: layoutOf(1), calls: map[string]chan *call{}}
+			for _, method := range []string{"OpenProducer", "SendBatches", "CreateTopic", "Subscribe", "Receive", "Settle", "Transact"} {
 				b.calls[method] = make(chan *call)
 			}
 			listener := bufconn.Listen(1 << 16)
@@ -60,8 +62,14 @@ func scenario(t *testing.T, name string, test func(*broker), configure ...func(*
 			go server.Serve(listener)
 			defer server.Stop()
 			b.config = logcluster.Config{Address: "localhost:1", Logger: slog.New(slog.DiscardHandler)}
-			*logcluster.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-				if b.dials.Add(1); b.down.Load() || address != "localhost:1" {
+			*logcluster.Lookup = func(_ context.Context, host string) ([]string, error) {
+				return strings.Split(host, "_"), nil
+			}
+			*logcluster.Dial = func(ctx context.Context, _, address string) (net.Conn, error) {
+				if b.dials.Add(1); address == "frozen:1" {
+					conn, _ := net.Pipe()
+					return conn, nil
+				} else if b.down.Load() || address != "localhost:1" {
 					return nil, errors.New("connection refused")
 				}
 				return listener.DialContext(ctx)

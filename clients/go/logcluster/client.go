@@ -3,6 +3,11 @@
 //
 // [Connect] returns a [Client]. With it, [NewProducer] writes to a topic, [Subscribe] reads topics,
 // [Work] processes a queue, and [Subscription.Transact] writes results and acknowledges their inputs
+// atomically.
+//
+// An acknowledgement waits for the sends that the client made while the record was being processed.
+// If one fails, and the application has not taken that failure with [Result.Wait], the record is
+// delivered again.
 //
 // Every call reconnects and retries when a broker fails, and a retry stores nothing twice. An
 // error is an [*Error], or the error of the call's context. Test for both with [errors.Is].
@@ -14,15 +19,14 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 
 	pb "logcluster.example/clients/go/logclusterv1"
 )
@@ -30,12 +34,17 @@ import (
 // Config configures a [Client]. Only Address is required.
 type Config struct {
 	// Address is the "host:port" of a broker's gRPC port or of a load balancer. Several addresses,
-	// separated by commas, are tried in turn.
+	// separated by commas, are tried in turn, and so are the IP addresses of one name.
 	Address string
 	// TLS enables TLS. Set its RootCAs for a private CA, and Certificates for a client certificate.
 	TLS *tls.Config
 	// User and Password require TLS, except on a loopback address.
 	User, Password string
+	// PasswordFile names a file whose first line is the password. The client follows its changes.
+	PasswordFile string
+	// PasswordFunc returns the current password. It is called for every request, also concurrently,
+	// so it should cache the password.
+	PasswordFunc func(context.Context) (string, error)
 	// Token returns a bearer token, and requires TLS like a password. It is called for every
 	// request, also concurrently, so it should cache the token.
 	Token func(context.Context) (string, error)
@@ -48,6 +57,8 @@ type Config struct {
 	TransactionalIDPrefix string
 	// Logger receives warnings about retries and failed jobs. The default is [slog.Default].
 	Logger *slog.Logger
+	// Propagator carries trace context from senders to handlers.
+	Propagator Propagator
 }
 
 // A Client is a connection to a cluster. It is safe for concurrent use, and one is usually enough.
@@ -56,33 +67,42 @@ type Client struct {
 	ctx        context.Context // ends all requests
 	abort      context.CancelFunc
 	close      func() error
+	connector  *connector
+	login      login
+	slots      chan struct{} // holds a value for each unary call in flight
+	warned     atomic.Pointer[time.Time]
 	idleTokens chan []byte // for transactions
-	renewable  bool        // a token has been accepted, so a refused one may only be stale
+	sends      sendLog     // those that belong to no running handler
 
-	mu        sync.Mutex
-	addresses []string         // the first one is dialed next
-	conn      *grpc.ClientConn // nil if the next request must dial
+	mu sync.Mutex
 	// The closers, of type func() error. Readers are workers and subscriptions.
 	readers, producers list.List
 }
-
-// dial replaces the TCP dialer in tests.
-var dial func(context.Context, string) (net.Conn, error)
 
 // Connect verifies the address and the credentials, and gives up after about five seconds. The
 // context applies only to this call.
 func Connect(ctx context.Context, config Config) (*Client, error) {
 	addresses := strings.Split(strings.ReplaceAll(config.Address, " ", ""), ",")
 	for _, address := range addresses {
-		host, _, _ := net.SplitHostPort(address)
+		host, _, err := net.SplitHostPort(address)
+		if err != nil {
+			return nil, refusal(ErrInvalidConfig, "the address %q is not of the form HOST:PORT", address)
+		}
 		loopback := host == "localhost" || net.ParseIP(host).IsLoopback()
 		if (config.User != "" || config.Token != nil) && config.TLS == nil && !loopback {
 			return nil, refusal(ErrInvalidConfig, "credentials for %q require TLS; set Config.TLS", address)
 		}
 	}
+	if err := checkLogin(config); err != nil {
+		return nil, err
+	}
 	config.Timeout = min(cmp.Or(config.Timeout, 2*time.Minute), forever)
 	config.Logger = cmp.Or(config.Logger, slog.Default())
-	c := &Client{config: config, addresses: addresses, idleTokens: make(chan []byte, 1_000)}
+	c := &Client{
+		config: config, connector: newConnector(addresses, config),
+		slots: make(chan struct{}, maxConcurrentCalls), idleTokens: make(chan []byte, 1_000),
+	}
+	c.login.config = &c.config
 	c.ctx, c.abort = context.WithCancel(context.Background())
 	c.close = sync.OnceValue(c.closeAll)
 	err := c.retry(ctx, min(minPatience, config.Timeout), func(op *operation) error {
@@ -93,7 +113,6 @@ func Connect(ctx context.Context, config Config) (*Client, error) {
 		c.Close()
 		return nil, err
 	}
-	c.renewable = config.Token != nil
 	return c, nil
 }
 
@@ -103,7 +122,7 @@ func Connect(ctx context.Context, config Config) (*Client, error) {
 func (c *Client) Close() error { return errors.Join(c.close(), c.closeAll()) }
 
 // Shutdown is like [Client.Close], but when ctx ends, it cancels all requests and handlers, and
-// returns without waiting for the handlers.
+// returns without waiting for the handlers. Its error then says what is unconfirmed.
 func (c *Client) Shutdown(ctx context.Context) error {
 	defer context.AfterFunc(ctx, c.disconnect)()
 	return c.Close()
@@ -146,38 +165,12 @@ func (c *Client) track(closers *list.List, closer func() error) func() error {
 }
 
 func (c *Client) disconnect() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.abort(); c.conn != nil {
-		c.conn.Close()
-	}
+	c.abort()
+	c.connector.close()
 }
 
-func (c *Client) connection() (_ *grpc.ClientConn, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.conn != nil || c.ctx.Err() != nil {
-		return c.conn, c.ctx.Err()
-	}
-	security := insecure.NewCredentials()
-	if c.config.TLS != nil {
-		security = credentials.NewTLS(c.config.TLS)
-	}
-	c.conn, err = grpc.NewClient("passthrough:///"+c.addresses[0],
-		grpc.WithTransportCredentials(security), grpc.WithUserAgent(cmp.Or(c.config.ClientID, "logcluster-go")),
-		grpc.WithContextDialer(dial), grpc.WithNoProxy(), grpc.WithDisableRetry(),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)))
-	c.addresses = append(c.addresses[1:], c.addresses[0])
-	return c.conn, err
-}
-
-// discard closes a failed connection, whose other requests then retry. gRPC's own reconnection
-// would back off, although the next dial may reach another broker.
-func (c *Client) discard(conn *grpc.ClientConn) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.conn == conn {
-		c.conn = nil
-		go conn.Close() // takes seconds if the peer has stopped reading
-	}
-}
+// processName identifies this process to operators.
+var processName = sync.OnceValue(func() string {
+	host, _ := os.Hostname()
+	return fmt.Sprintf("%s:%d", shorten(host, 200), os.Getpid())
+})

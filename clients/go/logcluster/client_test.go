@@ -2,10 +2,17 @@ package logcluster_test
 
 import (
 	"context"
+	"encoding/base64"
 	"math"
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"logcluster.example/clients/go/logcluster"
 	pb "logcluster.example/clients/go/logclusterv1"
@@ -15,6 +22,120 @@ func TestClient(t *testing.T) {
 	scenario(t, "tries each address", func(b *broker) {
 		b.equal(b.dials.Load(), int32(2))
 	}, func(c *logcluster.Config) { c.Address = "localhost:2, localhost:1" })
+
+	scenario(t, "leaves the frozen address of a name", func(b *broker) {
+		b.equal(b.dials.Load(), int32(3))
+	}, func(c *logcluster.Config) { c.Address = "refused_frozen_localhost:1" })
+
+	scenario(t, "bounds its calls, and backs off on the same connection when they are shed", func(b *broker) {
+		for range 300 {
+			go b.client.Transact(ctx)
+		}
+		var calls []*call
+		for range 256 {
+			calls = append(calls, b.expectTransact("", false))
+		}
+		b.expectNone("Transact", time.Second)
+		for range 44 {
+			calls[0].decide(committed, "")
+			calls = append(calls[1:], b.expectTransact("", false))
+		}
+		for _, c := range calls[1:] {
+			c.decide(committed, "")
+		}
+		c := calls[0]
+		for range 4 {
+			c.end(status.Error(codes.Canceled, "CANCELLED"))
+			b.expectTransact("", true).end(status.Error(codes.ResourceExhausted, ""))
+			c = b.expectTransact("", true)
+		}
+		c.end(refuse(logcluster.ErrOverloaded, time.Millisecond))
+		b.expectNone("Transact", 2*time.Second)
+		b.equal(b.dials.Load(), int32(1))
+	})
+
+	scenario(t, "keeps a connection on which other calls are answered", func(b *broker) {
+		go b.client.Transact(ctx)
+		b.expectTransact("", false)
+		time.Sleep(3 * time.Second)
+		b.producer()
+		b.expectTransact("", true)
+		b.equal(b.dials.Load(), int32(1))
+		b.expectTransact("", true)
+		b.equal(b.dials.Load(), int32(2))
+	})
+
+	passwordFile := filepath.Join(t.TempDir(), "password")
+	os.WriteFile(passwordFile, []byte("old\n"), 0o600)
+	scenario(t, "follows a password file, and tries a refused password rarely", func(b *broker) {
+		expect := func(password string) *call {
+			c := b.expect("Transact", &pb.TransactRequest{})
+			want := "Basic " + base64.StdEncoding.EncodeToString([]byte("ada:"+password))
+			b.equal(metadata.ValueFromIncomingContext(c.Context(), "authorization"), []string{want})
+			return c
+		}
+		go b.client.Transact(ctx)
+		expect("old").end(refuse(logcluster.ErrAuthenticationFailed, 0))
+		for range 9 {
+			go b.client.Transact(ctx)
+		}
+		for range 2 {
+			b.expectNone("Transact", 1900*time.Millisecond)
+			expect("old").end(refuse(logcluster.ErrAuthenticationFailed, 0))
+		}
+		os.WriteFile(passwordFile, []byte("\uFEFF new \r\nignored"), 0o600)
+		for range 10 {
+			expect(" new ").decide(committed, "")
+		}
+		b.config.Password = "another"
+		b.is(errorOf(logcluster.Connect(ctx, b.config)), logcluster.ErrInvalidConfig)
+		b.config.Password, b.config.PasswordFile = "", passwordFile+".missing"
+		b.is(errorOf(logcluster.Connect(ctx, b.config)), logcluster.ErrInvalidConfig)
+	}, func(c *logcluster.Config) { c.User, c.PasswordFile = "ada", passwordFile })
+
+	scenario(t, "marks a creation as a retry only if an attempt may have worked", func(b *broker) {
+		created := start(func() logcluster.TopicInfo { return must(b.client.CreateTopic(ctx, logcluster.TopicConfig{Name: "t"})) })
+		var request pb.CreateTopicRequest
+		for _, err := range []error{refuse(logcluster.ErrOverloaded, time.Millisecond), errBroken} {
+			b.expect("CreateTopic", &request).end(err)
+			b.equal(request.IsRetry, false)
+		}
+		b.expect("CreateTopic", &request).reply(&pb.TopicInfo{Partitions: []*pb.PartitionInfo{{}}})
+		b.equal([]any{request.IsRetry, (<-created).Partitions[0].Leader}, []any{true, int32(-1)})
+	})
+
+	type traceKey struct{}
+	scenario(t, "carries a trace from sends and transactions to handlers and loops", func(b *broker) {
+		traced, p := context.WithValue(ctx, traceKey{}, "one"), b.producer()
+		p.Send(traced, keyed("a"))
+		c := b.expectSend("0:a")
+		sent := logcluster.DecodeRecords(c.request.Batches[0].Records)[0]
+		b.equal(headersOf(sent.Headers), "traceparent=one")
+		c.answer(stored(0))
+		own := record{Headers: []logcluster.Header{{Key: "traceparent", Value: []byte("own")}}}
+		go b.client.Transact(traced, logcluster.To("t", text, record{Priority: 1}, own))
+		var request pb.TransactRequest
+		b.expect("Transact", &request).decide(committed, "")
+		b.equal(headersOf(request.Outputs[0].Records[0].Headers), "logcluster.priority=1 traceparent=one")
+		b.equal(headersOf(request.Outputs[0].Records[1].Headers), "traceparent=own")
+
+		s, f := b.subscribe()
+		sent.Value = []byte("0")
+		f.pushRecords(0, sent)
+		b.equal(must(s.Next(ctx, 1))[0].Context(ctx).Value(traceKey{}), "one")
+		sent.Offset = 1
+		f.pushRecords(0, sent)
+		b.equal(b.process(s, logcluster.ProcessConfig[int]{}).handler(1).ctx.Value(traceKey{}), "one")
+		w, response := b.startWork(logcluster.WorkConfig{}, 2), leases(1)
+		response.Leases[0].Record = sent
+		b.expectReceive(1).reply(response)
+		b.equal(w.jobs[1].ctx.Value(traceKey{}), "one")
+	}, func(c *logcluster.Config) {
+		c.Propagator.Inject = func(ctx context.Context, h map[string]string) { h["traceparent"] = ctx.Value(traceKey{}).(string) }
+		c.Propagator.Extract = func(ctx context.Context, h map[string]string) context.Context {
+			return context.WithValue(ctx, traceKey{}, h["traceparent"])
+		}
+	})
 
 	scenario(t, "accepts an unlimited timeout", func(b *broker) {
 		began := time.Now()
@@ -36,28 +157,28 @@ func TestClient(t *testing.T) {
 
 	scenario(t, "replaces a failed connection once, and repeats its other calls", func(b *broker) {
 		producers := []*logcluster.Producer[string]{b.producer(), b.producer(), b.producer()}
-		var calls []*call
+		var calls []sendCall
 		for _, p := range producers {
 			p.Send(ctx, record{})
-			calls = append(calls, b.expect("Send", &pb.SendRequest{}))
+			calls = append(calls, b.expectSend())
 		}
 		calls[0].end(refuse(logcluster.ErrNotReady, time.Millisecond))
 		for range calls {
-			b.expectSend("first", true, "").reply(stored(0))
+			b.expectSend("0:!").answer(stored(0))
 		}
 		b.is(b.client.Close(), nil)
 		b.equal(b.dials.Load(), int32(2))
 	})
 
 	scenario(t, "waits longer for a slow broker, and as long as it is told", func(b *broker) {
-		b.producer().Send(ctx, record{})
+		start(func() error { return b.client.Transact(ctx) })
 		for _, seconds := range []time.Duration{5, 10, 20, 30, 30} {
-			deadline, _ := b.expect("Send", &pb.SendRequest{}).Context().Deadline()
+			deadline, _ := b.expect("Transact", &pb.TransactRequest{}).Context().Deadline()
 			b.equal(time.Until(deadline), seconds*time.Second)
 		}
-		b.expect("Send", &pb.SendRequest{}).end(refuse("Overloaded", 3*time.Second))
-		b.expectNone("Send", 2900*time.Millisecond)
-		b.expect("Send", &pb.SendRequest{})
+		b.expectTransact("", true).end(refuse("Overloaded", 3*time.Second))
+		b.expectNone("Transact", 2900*time.Millisecond)
+		b.expectTransact("", true)
 	})
 
 	scenario(t, "closes workers before the producers that their handlers use", func(b *broker) {
@@ -65,8 +186,8 @@ func TestClient(t *testing.T) {
 		closed := start(b.client.Close)
 		p.Send(ctx, keyed("a"))
 		j.finish(nil)
+		b.expectSend("0:a").answer(stored(0))
 		b.settle("0 ACKNOWLEDGE 0", done)
-		b.expectSend("first", false, "a").reply(stored(0))
 		b.is(<-closed, nil)
 	})
 
@@ -79,7 +200,7 @@ func TestClient(t *testing.T) {
 	scenario(t, "reports what a shutdown abandons", func(b *broker) {
 		p := b.producer()
 		p.Send(ctx, record{})
-		b.expect("Send", &pb.SendRequest{})
+		b.expectSend()
 		b.equal(b.is(b.client.Shutdown(cancelled()), logcluster.ErrClosed).Definite, false)
 		b.is(errorOf(p.Send(ctx, record{}).Wait(ctx)), logcluster.ErrClosed)
 		b.is(b.client.Transact(ctx), logcluster.ErrClosed)
@@ -93,7 +214,7 @@ func TestClient(t *testing.T) {
 		for range s.Messages(ctx) {
 			closed = start(b.client.Close)
 			p.Send(ctx, keyed("a"))
-			b.expectSend("first", false, "a").reply(stored(0))
+			b.expectSend("0:a").answer(stored(0))
 		}
 		synctest.Wait()
 		b.equal([]any{f.acknowledged.Load(), f.left.Load()}, []any{int64(0), true})
@@ -129,5 +250,7 @@ func TestClient(t *testing.T) {
 		b.is(b.client.Shutdown(limit), logcluster.ErrClosed)
 		b.equal(time.Since(began), time.Second)
 		b.is(<-w.result, logcluster.ErrClosed)
+		b.is(context.Cause(w.jobs[0].ctx), logcluster.ErrClosed)
+		time.Sleep(time.Minute)
 	})
 }

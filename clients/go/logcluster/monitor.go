@@ -5,6 +5,18 @@ import (
 	"sync"
 )
 
+// A signal wakes one goroutine. Signals that arrive while it is busy are combined into one.
+type signal chan struct{}
+
+func newSignal() signal { return make(signal, 1) }
+
+func (s signal) notify() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
 // A monitor is a mutex with a condition variable whose waits can be cancelled.
 type monitor struct {
 	sync.Mutex

@@ -1,67 +1,301 @@
 package logcluster
 
 import (
-	"cmp"
 	"context"
-	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
 )
 
-// jobSends tracks the sends that use a handler's context, in which it is stored under sendsKey.
-type jobSends struct {
-	monitor
-	pending  int
-	unseen   map[*Result]error // failures that the running handler has not received
-	returned bool
+// maxFailures bounds the failed sends that a log remembers singly, and that can still be taken.
+const maxFailures = 100_000
+
+// A Result is the future outcome of [Producer.Send].
+type Result struct {
+	// Guarded by the log's lock. A result is linked while it can hold back an acknowledgement. After
+	// that, previous still leads to the earlier ones that can.
+	log            *sendLog
+	number         uint64
+	previous, next *Result
+	ready          chan struct{} // nil until somebody waits
+	waiters        int32
+	done, linked   bool
+
+	// Written by the producer until the result is done.
+	pinned, timed bool // the application has chosen the partition, and the timestamp
+	duplicate     bool
+	order         uint64 // among the producer's records
+	position      Position
+	failure       *sendFailure
 }
 
-type sendsKey struct{}
-
-func sendsOf(ctx context.Context) *jobSends {
-	s, _ := ctx.Value(sendsKey{}).(*jobSends)
-	return s
+type sendFailure struct {
+	err     error
+	sender  *sender
+	flushes uint64 // how often the sender had been flushed before
 }
 
-// change does nothing outside a job.
-func (s *jobSends) change(f func()) {
-	if s != nil {
-		s.update(f)
+// Wait returns the record's position once all in-sync replicas have it. If ctx ends first, the
+// record is still sent, and Wait can be called again.
+//
+// A failure that Wait returns is the caller's to handle, and no longer stops an acknowledgement.
+func (r *Result) Wait(ctx context.Context) (Position, error) {
+	r.log.Lock()
+	defer r.log.Unlock()
+	if !r.done {
+		ready := r.channel()
+		r.waiters++
+		r.log.Unlock()
+		select {
+		case <-ready:
+		case <-ctx.Done():
+		}
+		r.log.Lock()
+		if r.waiters--; !r.done {
+			return Position{}, ctx.Err()
+		}
+	}
+	if r.failure != nil {
+		r.log.unlink(r)
+		return Position{}, r.failure.err
+	}
+	return r.position, nil
+}
+
+// Duplicate reports, after Wait, that the record's MessageID had been stored before. The position is
+// then that of the original.
+func (r *Result) Duplicate() bool {
+	r.log.Lock()
+	defer r.log.Unlock()
+	return r.done && r.duplicate
+}
+
+// channel requires the log's lock.
+func (r *Result) channel() chan struct{} {
+	if r.ready == nil {
+		if r.ready = make(chan struct{}); r.done {
+			close(r.ready)
+		}
+	}
+	return r.ready
+}
+
+// ended returns a channel that is closed when the outcome is known. It does not take a failure.
+func (r *Result) ended() <-chan struct{} {
+	r.log.Lock()
+	defer r.log.Unlock()
+	return r.channel()
+}
+
+// A sendLog lists the sends that are pending, or have failed without the application taking the
+// failure. Each running handler has one in its context, and the client has one for all other sends.
+type sendLog struct {
+	sync.Mutex
+	count     atomic.Uint64
+	last      *Result
+	failures  []*Result
+	forgotten *Result // the latest send among the failures that were dropped without being taken
+	closed    bool    // the handler has returned
+}
+
+type sendLogKey struct{}
+
+// add reports whether the log still takes sends.
+func (l *sendLog) add(r *Result) bool {
+	l.Lock()
+	defer l.Unlock()
+	if l.closed {
+		return false
+	}
+	r.log, r.number, r.previous, r.linked = l, l.count.Add(1), l.last, true
+	if l.last != nil {
+		l.last.next = r
+	}
+	l.last = r
+	return true
+}
+
+func (l *sendLog) close() {
+	l.Lock()
+	defer l.Unlock()
+	l.closed = true
+}
+
+// unlink requires the lock.
+func (l *sendLog) unlink(r *Result) {
+	if !r.linked {
+		return
+	}
+	if r.previous != nil {
+		r.previous.next = r.next
+	}
+	if r.next != nil {
+		r.next.previous = r.previous
+	} else {
+		l.last = r.previous
+	}
+	r.linked, r.next = false, nil
+}
+
+// publish makes the outcomes of sends visible.
+func publish(results ...*Result) {
+	for len(results) > 0 {
+		l := results[0].log
+		l.Lock()
+		for ; len(results) > 0 && results[0].log == l; results = results[1:] {
+			l.finish(results[0])
+		}
+		l.Unlock()
 	}
 }
 
-func (s *jobSends) complete(r *Result) {
-	s.change(func() {
-		if s.pending--; r.err != nil && s.unseen != nil {
-			s.unseen[r] = r.err
+// finish requires the lock.
+func (l *sendLog) finish(r *Result) {
+	if r.done = true; r.ready != nil {
+		close(r.ready)
+	}
+	if r.failure == nil || r.waiters > 0 {
+		l.unlink(r)
+	}
+	if r.failure == nil {
+		return
+	}
+	if l.failures = append(l.failures, r); len(l.failures) > maxFailures {
+		oldest := l.failures[0]
+		l.failures[0], l.failures = nil, l.failures[1:]
+		if oldest.linked && (l.forgotten == nil || l.forgotten.number < oldest.number) {
+			l.forgotten = oldest
 		}
-	})
+		l.unlink(oldest)
+	}
 }
 
-// report returns an unseen failure of a producer (nil for any), or else err. An unknown outcome takes
-// precedence. A running handler has then seen all of that producer's failures.
-func (s *jobSends) report(producer *monitor, err error) error {
-	s.change(func() {
-		for r, failure := range s.unseen {
-			if producer != nil && r.mu != producer {
-				continue
-			}
-			if e, ok := errors.AsType[*Error](err); !ok || e.Definite {
-				err = failure
-			}
-			if !s.returned {
-				delete(s.unseen, r)
-			}
+// take removes a sender's failures from a running handler's log, and returns them.
+func (l *sendLog) take(s *sender) (taken []*sendFailure, isRunning bool) {
+	l.Lock()
+	defer l.Unlock()
+	if l.closed {
+		return nil, false
+	}
+	l.failures = slices.DeleteFunc(l.failures, func(r *Result) bool {
+		if r.failure.sender == s {
+			taken = append(taken, r.failure)
+			l.unlink(r)
 		}
+		return r.failure.sender == s
 	})
-	return err
+	return taken, true
 }
 
-// finish waits for the sends of a handler that has returned, unless it has failed with err.
-func (s *jobSends) finish(ctx context.Context, err error) error {
-	defer s.update(func() { s.unseen = nil }) // a detached context can outlive the job
-	s.update(func() {
-		if s.returned = true; err == nil {
-			err = s.await(ctx, func() bool { return s.pending == 0 })
+// untaken returns the error of a sender's latest failure since the beginning of a span, or nil.
+func (l *sendLog) untaken(since span, s *sender) error {
+	l.Lock()
+	defer l.Unlock()
+	if len(l.failures) == 0 {
+		return nil
+	}
+	for r := l.last; r != nil && r.number > since.after; r = r.previous {
+		if r.done && r.failure.sender == s {
+			return r.failure.err
 		}
-	})
-	return cmp.Or(err, s.report(nil, nil))
+	}
+	return nil
+}
+
+// A span is the sends of a log that were made during some time.
+type span struct {
+	after uint64  // the number of the latest send before that time
+	last  *Result // nil if the span holds nothing back
+}
+
+func (l *sendLog) begin() span { return span{after: l.count.Load()} }
+
+// end includes the sends so far.
+func (l *sendLog) end(s *span) {
+	if l.count.Load() == s.after {
+		return
+	}
+	l.Lock()
+	defer l.Unlock()
+	if s.last = l.last; s.last == nil || s.last.number <= s.after {
+		s.last = l.forgotten
+	}
+}
+
+// check returns a send of the span that is pending, or else a failure that nobody has taken.
+func (s *span) check() (pending *Result, failure *sendFailure) {
+	if s.last == nil {
+		return nil, nil
+	}
+	l := s.last.log
+	l.Lock()
+	defer l.Unlock()
+	for s.last != nil && !s.last.linked && s.last.number > s.after {
+		s.last = s.last.previous
+	}
+	switch {
+	case l.forgotten != nil && l.forgotten.number > s.after:
+		s.last = l.forgotten
+	case s.last == nil || s.last.number <= s.after:
+		s.last = nil
+		return nil, nil
+	case !s.last.done:
+		return s.last, nil
+	}
+	return nil, s.last.failure
+}
+
+// outputs are the sends for which the acknowledgement of one input waits.
+type outputs struct {
+	shared span
+	own    *handlerSends // nil without a handler
+}
+
+// handlerSends is the log in a handler's context.
+type handlerSends struct {
+	sendLog
+	client *Client
+	since  span // of the client's log, when the handler started
+}
+
+// startHandler returns the context and the outputs of a handler that starts now.
+func (c *Client) startHandler(ctx context.Context) (context.Context, outputs) {
+	own := &handlerSends{client: c, since: c.sends.begin()}
+	return context.WithValue(ctx, sendLogKey{}, own), outputs{own.since, own}
+}
+
+func handlerSendsOf(ctx context.Context) *handlerSends {
+	own, _ := ctx.Value(sendLogKey{}).(*handlerSends)
+	return own
+}
+
+// check returns a send to wait for, or why the input must not be acknowledged, or neither.
+func (o *outputs) check() (*Result, error) {
+	pending, failure := o.shared.check()
+	if failure == nil && o.own != nil {
+		var all span
+		o.own.end(&all)
+		if ownPending, ownFailure := all.check(); ownFailure != nil || pending == nil {
+			pending, failure = ownPending, ownFailure
+		}
+	}
+	if failure != nil {
+		return nil, failure.err
+	}
+	return pending, nil
+}
+
+// wait returns nil when the input may be acknowledged.
+func (o outputs) wait(ctx context.Context) error {
+	for {
+		pending, err := o.check()
+		if pending == nil {
+			return err
+		}
+		select {
+		case <-pending.ended():
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }

@@ -3,8 +3,9 @@ package logcluster
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,27 +22,66 @@ const tick, keepaliveInterval = 100 * time.Millisecond, time.Second
 // loopGrace limits how long Client.Close waits for a loop, which may itself be the caller.
 const loopGrace = 5 * time.Second
 
-// stream runs one Subscribe call. It returns nil if the broker has confirmed that the subscriber left.
-func (s *Subscription[T]) stream(op *operation) error {
+// run keeps a stream open, also while the application is working, until the subscription ends.
+func (s *subscriber) run(ctx context.Context) {
+	go s.supervise(ctx)
+	err := s.client.retry(ctx, s.client.config.Timeout, s.runStream)
+	s.mu.update(func() { s.end(cmp.Or[error](err, errSubscriptionClosed)) })
+}
+
+// supervise advances the coarse clock, and the acknowledgements that wait for sends.
+func (s *subscriber) supervise(ctx context.Context) {
+	began, ticker := time.Now(), time.NewTicker(tick)
+	defer ticker.Stop()
+	var sent <-chan struct{}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.blocked:
+			s.mu.Lock()
+			if s.awaited != nil {
+				sent = s.awaited.ended()
+			}
+			s.mu.Unlock()
+			continue
+		case <-sent:
+		case <-ticker.C:
+		}
+		s.mu.update(func() {
+			s.nowMs, s.awaited, sent = uint32(time.Since(began).Milliseconds()), nil, nil
+			for _, t := range s.tracks {
+				s.advance(t)
+			}
+		})
+	}
+}
+
+// runStream runs one Subscribe call. It returns nil if the broker has confirmed that the subscriber left.
+func (s *subscriber) runStream(op *operation) error {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	ctx, end := context.WithCancelCause(op.ctx)
 	defer end(nil)
 	var opening *pb.SubscribeRequest
 	s.mu.update(func() {
-		// A stream that opened earlier would deliver the current records a second time.
-		_ = s.mu.await(ctx, func() bool { return s.current == nil })
-		s.endStream, s.unsent = end, maps.Clone(s.latest)
+		s.endStream, s.isBusy, s.isStale = end, true, false
+		for _, t := range s.tracks {
+			t.unsent = t.cursor != nil
+		}
 		opening = s.nextRequest()
 		opening.Options = s.options
+	})
+	defer s.mu.update(func() {
+		s.stream, s.recalled = s.stream+1, false
+		s.dropChunks()
+		s.giveBack()
 	})
 	var silence atomic.Int64
 	patience := op.patience
 	tasks.Go(func() {
-		// Counting ticks leaves out the time in which this process was suspended, or a codec held the lock.
-		for sleep(ctx, tick) {
-			s.mu.update(func() { silence.Add(int64(tick)) })
-			if silence.Load() >= int64(patience) {
+		for sleep(ctx, tick) { // counting ticks leaves out the time in which this process was suspended
+			if silence.Add(int64(tick)) >= int64(patience) {
 				end(status.Errorf(codes.DeadlineExceeded, "the broker was silent for %v", patience))
 			}
 		}
@@ -62,16 +102,20 @@ func (s *Subscription[T]) stream(op *operation) error {
 			break
 		}
 		silence.Store(0)
-		s.mu.update(func() { s.apply(ctx, response) })
+		op.conn.noteAnswer()
+		if err := s.receive(ctx, response); err != nil {
+			return err
+		}
 		if responses++; responses == 1 {
 			op.deadline = time.Now().Add(forever)
-			tasks.Go(func() { s.write(ctx, call, &left) })
+			s.client.login.noteAccepted(op.authorization)
+			tasks.Go(func() { s.write(ctx, call, opening.IsBusy, &left) })
 		}
 	}
-	s.mu.update(func() { s.buffer, s.recalled = nil, false })
 	if err == io.EOF && left.Load() {
 		return nil
 	} else if err = cmp.Or(context.Cause(ctx), err); err == errAgain {
+		op.backoff = 0
 		return err
 	}
 	e := op.failure(err, call != nil, time.Duration(silence.Load()))
@@ -84,86 +128,92 @@ func (s *Subscription[T]) stream(op *operation) error {
 	return e
 }
 
+func (s *subscriber) receive(ctx context.Context, response *pb.SubscribeResponse) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.mu.broadcast()
+	// The records of an ended stream would overtake the dropped ones, and at Close, a position must
+	// not replace an acknowledgement that is yet to be committed.
+	if ctx.Err() == nil && !s.leaving {
+		if err := s.apply(response); err != nil {
+			return err
+		}
+	}
+	s.accepted = true
+	return nil
+}
+
 // write sends acknowledgements and keepalives, and half-closes the stream to leave.
-func (s *Subscription[T]) write(ctx context.Context, call pb.MessagingService_SubscribeClient, left *atomic.Bool) {
+func (s *subscriber) write(ctx context.Context, call pb.MessagingService_SubscribeClient, wasBusy bool, left *atomic.Bool) {
+	ticker := time.NewTicker(tick)
+	defer ticker.Stop()
 	for lastSent := time.Now(); ctx.Err() == nil; {
 		s.mu.Lock()
-		request, closing := s.nextRequest(), s.closing && s.current == nil
+		request, leaving := s.nextRequest(), s.leaving
 		s.mu.Unlock()
-		if len(request.Acknowledgements) > 0 || request.Recalled || time.Since(lastSent) >= keepaliveInterval {
+		hasNews := len(request.Acknowledgements) > 0 || request.Recalled || request.IsBusy != wasBusy
+		if hasNews || time.Since(lastSent) >= keepaliveInterval {
 			if call.Send(request) != nil {
 				return
 			}
-			lastSent = time.Now()
+			lastSent, wasBusy = time.Now(), request.IsBusy
 		}
-		if closing {
+		if leaving {
 			left.Store(true)
 			_ = call.CloseSend()
 			return
 		}
 		select {
 		case <-s.urgent:
-		case <-time.After(tick):
+		case <-ticker.C:
 		case <-ctx.Done():
 		}
 	}
 }
 
-// leave waits for a stream to commit the acknowledgements, and calls stop if that takes too long.
-func (s *Subscription[T]) leave(stop context.CancelFunc) error {
+// leave waits for the application's work and outputs, and then for a stream to commit the
+// acknowledgements.
+func (s *subscriber) leave() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closing = true
 	s.mu.broadcast()
 	grace, cancel := context.WithTimeout(s.client.ctx, loopGrace)
 	defer cancel()
-	_ = s.mu.await(grace, func() bool { return !s.looping })
-	s.mu.until(func() bool { return !s.transacting })
-	s.buffer, s.current = nil, nil
-	s.sendSoon()
-	s.mu.broadcast()
+	_ = s.mu.await(grace, func() bool { return !s.looping && (s.openRecords == 0 || !s.awaitsOpen) })
+	s.mu.until(func() bool { return !s.transacting && s.processor == nil })
+	for _, t := range s.tracks {
+		if i := slices.IndexFunc(t.held, func(h *holding) bool { return h.state != finished }); i >= 0 {
+			t.drop(i, len(t.held))
+		}
+	}
+	s.mu.until(func() bool { return s.err != nil || !s.anyTrack((*track).isAwaitingOutputs) })
+	s.mustCommit = s.mustCommit || s.options.Group != "" && s.anyTrack((*track).isAwaitingOutputs)
+	s.leaving = true
+	s.dropChunks()
+	s.urgent.notify()
 	timeout := s.client.config.Timeout
 	if !s.mustCommit {
 		timeout = min(timeout, minPatience)
 	}
-	defer time.AfterFunc(timeout, stop).Stop()
+	defer time.AfterFunc(timeout, s.stop).Stop()
 	s.mu.until(func() bool { return s.err != nil })
 	if s.err == errSubscriptionClosed || !s.mustCommit {
+		return s.takeSendFailure()
+	}
+	err := s.err
+	if err == context.Canceled {
+		err = refusal(ErrRequestTimedOut, "no broker confirmed the commit in %v", timeout).withDefinite(false)
+	}
+	err = fmt.Errorf("the last acknowledgements of group %s are unconfirmed: %w", s.options.Group, err)
+	return errors.Join(s.takeSendFailure(), err)
+}
+
+// takeSendFailure requires the lock.
+func (s *subscriber) takeSendFailure() error {
+	err := s.sendFailure
+	if s.sendFailure = nil; err == nil {
 		return nil
-	} else if s.err == context.Canceled {
-		return refusal(ErrRequestTimedOut, "no broker confirmed the commit in %v", timeout).withDefinite(false)
 	}
-	return s.err
-}
-
-// The remaining methods require the lock.
-
-// apply never waits for the application: the broker's window bounds the buffer.
-func (s *Subscription[T]) apply(ctx context.Context, response *pb.SubscribeResponse) {
-	// The records of an ended stream would overtake the dropped ones, and at Close, a position must
-	// not replace an acknowledgement that is yet to be committed.
-	if s.accepted = true; ctx.Err() != nil || s.closing {
-		return
-	}
-	for _, position := range response.Positions {
-		s.latest[topicPartition{position.Topic, position.Partition}] = position
-	}
-	for _, from := range response.Partitions {
-		for _, record := range from.Records {
-			s.buffer = append(s.buffer, delivery{from, record})
-		}
-	}
-	if response.Recall {
-		s.buffer, s.recalled = nil, true
-	}
-}
-
-// nextRequest returns what the broker has not been told yet.
-func (s *Subscription[T]) nextRequest() *pb.SubscribeRequest {
-	request := &pb.SubscribeRequest{Acknowledgements: slices.Collect(maps.Values(s.unsent))}
-	clear(s.unsent)
-	if s.unsentRecords = 0; s.recalled && s.current == nil {
-		s.recalled, request.Recalled = false, true
-	}
-	return request
+	return fmt.Errorf("a message was not acknowledged, because a send has failed: %w", err)
 }

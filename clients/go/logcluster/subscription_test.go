@@ -2,8 +2,10 @@ package logcluster_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,21 +20,26 @@ import (
 // A feed is the broker's end of a subscription to one partition.
 type feed struct {
 	*call
-	acknowledged   atomic.Int64
-	requests       atomic.Int64
-	recalled, left atomic.Bool
+	acknowledged         atomic.Int64
+	requests             atomic.Int64
+	slowestMs            atomic.Int32
+	recalled, left, busy atomic.Bool
+	cursor               []byte
+	pass                 string
 }
 
 // accept expects a stream that continues after an offset, and delivers the values.
 func (b *broker) accept(after int64, values ...string) *feed {
 	b.Helper()
 	var request pb.SubscribeRequest
-	f := &feed{call: b.expect("Subscribe", &request)}
+	f := &feed{call: b.expect("Subscribe", &request), cursor: []byte(rand.Text()), pass: "pass"}
 	f.acknowledged.Store(-1)
 	go func() {
 		var err error
 		for ; err == nil; err = f.RecvMsg(&request) {
 			f.requests.Add(1)
+			f.busy.Store(request.IsBusy)
+			f.slowestMs.Store(request.SlowestMs)
 			f.recalled.CompareAndSwap(false, request.Recalled)
 			for _, a := range request.Acknowledgements {
 				f.acknowledged.Store(a.Offset)
@@ -42,12 +49,45 @@ func (b *broker) accept(after int64, values ...string) *feed {
 	}()
 	synctest.Wait()
 	b.equal(f.acknowledged.Load(), after)
-	batch := &pb.PartitionRecords{Topic: "t", Cursor: []byte("cursor")}
-	for i, value := range values {
-		batch.Records = append(batch.Records, &pb.Record{Offset: after + 1 + int64(i), Value: []byte(value)})
-	}
-	f.push(&pb.SubscribeResponse{Partitions: []*pb.PartitionRecords{batch}})
+	f.deliver(after, values...)
 	return f
+}
+
+// deliver takes values of the form "VALUE" or "KEY:VALUE".
+func (f *feed) deliver(after int64, values ...string) {
+	var records []*pb.Record
+	for i, value := range values {
+		r := &pb.Record{Offset: after + 1 + int64(i), Value: []byte(value)}
+		if key, value, ok := strings.Cut(value, ":"); ok {
+			r.Key, r.Value = []byte(key), []byte(value)
+		}
+		records = append(records, r)
+	}
+	f.pushRecords(0, records...)
+}
+
+func (f *feed) pushRecords(partition int32, records ...*pb.Record) {
+	f.push(&pb.SubscribeResponse{Partitions: []*pb.PartitionRecords{f.encode(partition, records...)}})
+}
+
+func (f *feed) encode(partition int32, records ...*pb.Record) *pb.PartitionRecords {
+	batches := []*pb.EncodedRecords{logcluster.EncodeRecords(records...)}
+	return &pb.PartitionRecords{Topic: "t", Partition: partition, Cursor: f.cursor, PassId: f.pass, Batches: batches}
+}
+
+// settled returns the acknowledged offset, once the client has had time to send it.
+func (f *feed) settled() int64 {
+	time.Sleep(250 * time.Millisecond)
+	return f.acknowledged.Load()
+}
+
+func (f *feed) slowest() time.Duration { return time.Duration(f.slowestMs.Load()) * time.Millisecond }
+
+func (f *feed) keepAlive(d time.Duration) {
+	for range d / time.Second {
+		time.Sleep(time.Second)
+		f.push(&pb.SubscribeResponse{})
+	}
 }
 
 func (f *feed) push(response *pb.SubscribeResponse) {
@@ -56,7 +96,11 @@ func (f *feed) push(response *pb.SubscribeResponse) {
 }
 
 func (b *broker) subscribe(values ...string) (*logcluster.Subscription[int], *feed) {
-	config := logcluster.SubscribeConfig{Topics: []string{"t"}, Group: "g"}
+	return b.subscribeWith(logcluster.SubscribeConfig{}, values...)
+}
+
+func (b *broker) subscribeWith(config logcluster.SubscribeConfig, values ...string) (*logcluster.Subscription[int], *feed) {
+	config.Topics, config.Group = []string{"t"}, "g"
 	opened := start(func() *logcluster.Subscription[int] {
 		return must(logcluster.Subscribe(ctx, b.client, logcluster.JSON[int](), config))
 	})
@@ -116,7 +160,7 @@ func TestSubscription(t *testing.T) {
 	})
 
 	scenario(t, "coalesces acknowledgements, and sends keepalives", func(b *broker) {
-		s, f := b.subscribe("0", "1", "2", "3", "4", "5", "6", "7")
+		s, f := b.subscribeWith(logcluster.SubscribeConfig{MaxUnacknowledged: 8}, "0", "1", "2", "3", "4", "5", "6", "7")
 		for range 4 {
 			must(s.Next(ctx, 1))
 			synctest.Wait()
@@ -140,17 +184,83 @@ func TestSubscription(t *testing.T) {
 		b.equal([]any{f.recalled.Load(), f.acknowledged.Load(), len(next)}, []any{true, int64(0), 0})
 	})
 
-	scenario(t, "replaces a silent stream after the current message, however long it takes", func(b *broker) {
+	scenario(t, "does not acknowledge a trickle record by record", func(b *broker) {
+		s, f := b.subscribe()
+		for offset := range int64(20) {
+			f.deliver(offset-1, "0")
+			must(s.Next(ctx, 1))
+			s.Ack()
+		}
+		b.equal([]int64{f.settled(), f.requests.Load()}, []int64{19, 2})
+	})
+
+	scenario(t, "replaces a silent stream during a message, and says that it is busy", func(b *broker) {
 		s, _ := b.subscribe("0", "1")
 		must(s.Next(ctx, 1))
-		b.expectNone("Subscribe", time.Minute)
 		b.down.Store(true)
-		b.askNext(s)
 		b.expectNone("Subscribe", 20*time.Second)
 		b.down.Store(false)
-		b.accept(0, "10")
+		f := b.accept(-1, "0", "10")
+		b.equal(f.busy.Load(), true)
 		b.equal(must(s.Next(ctx, 1))[0].Value, 10)
+		b.equal([]any{f.settled(), f.slowest() >= 20*time.Second}, []any{int64(0), true})
+		b.askNext(s)
+		b.equal([]any{f.settled(), f.busy.Load()}, []any{int64(1), false})
 	}, func(c *logcluster.Config) { c.Timeout = 10 * time.Second })
+
+	scenario(t, "commits manual acknowledgements up to the first gap, and keeps them across streams", func(b *broker) {
+		s, f := b.subscribeWith(logcluster.SubscribeConfig{ManualAck: true}, "0", "1", "2", "3")
+		var messages []logcluster.Message[int]
+		for message := range s.Messages(ctx) {
+			if messages = append(messages, message); len(messages) == 4 {
+				break
+			}
+		}
+		b.is(errorOf(s.Transact(ctx)), logcluster.ErrInvalidRequest)
+		go messages[2].Ack()
+		messages[0].Ack()
+		messages[0].Ack()
+		b.equal(f.settled(), int64(0))
+		f.end(errBroken)
+		f = b.accept(0, "1", "2", "3", "4")
+		b.equal(must(s.Next(ctx, 10))[0].Value, 4)
+		messages[1].Ack()
+		b.equal(f.settled(), int64(2))
+	})
+
+	scenario(t, "forgets what lies below a position, or belongs to another pass", func(b *broker) {
+		s, f := b.subscribeWith(logcluster.SubscribeConfig{ManualAck: true}, "0", "1", "2")
+		old := must(s.Next(ctx, 3))
+		old[1].Ack()
+		f.push(&pb.SubscribeResponse{Positions: []*pb.Acknowledgement{{Topic: "t", Cursor: f.cursor, PassId: f.pass}}})
+		b.equal(f.settled(), int64(1))
+		f.pass = "after a reset"
+		f.deliver(-1, "0", "1", "2")
+		b.equal(len(must(s.Next(ctx, 3))), 3)
+		old[2].Ack()
+		b.equal(f.settled(), int64(1))
+	})
+
+	scenario(t, "skips records below the first offset, and uses the time of the append", func(b *broker) {
+		s, f := b.subscribe()
+		records := f.encode(0, &pb.Record{}, &pb.Record{Offset: 1, TimestampMs: new(int64(5))})
+		records.FirstOffset = 11
+		records.Batches[0].BaseOffset, records.Batches[0].BaseTimestampMs, records.Batches[0].IsAppendTime = 10, new(int64(70)), true
+		f.push(&pb.SubscribeResponse{Partitions: []*pb.PartitionRecords{records}})
+		message := must(s.Next(ctx, 2))[0]
+		b.equal([]any{message.Offset, message.Timestamp.UnixMilli(), message.Tombstone}, []any{int64(11), int64(70), true})
+	})
+
+	for want, records := range map[logcluster.ErrorName]*pb.PartitionRecords{
+		logcluster.ErrUnsupportedVersion: {Records: []*pb.Record{{}}},
+		logcluster.ErrCorruptMessage:     {Batches: []*pb.EncodedRecords{{Data: []byte{9}}}},
+	} {
+		scenario(t, "ends with "+string(want), func(b *broker) {
+			s, f := b.subscribe()
+			f.push(&pb.SubscribeResponse{Partitions: []*pb.PartitionRecords{records}})
+			b.is(errorOf(s.Next(ctx, 1)), want)
+		})
+	}
 
 	scenario(t, "repeats the message during which its context ended", func(b *broker) {
 		s, _ := b.subscribe("0", "1")

@@ -13,14 +13,30 @@ type Output struct {
 	err     error
 }
 
-// To encodes records for a transaction, which reports any error. They must not have a Delay.
+// To encodes records for a transaction, which reports any error. They must not have a Delay or a
+// MessageID.
 func To[T any](topic string, codec Codec[T], records ...Record[T]) Output {
 	output := Output{records: &pb.TopicRecords{Topic: topic}}
 	for _, record := range records {
-		encoded, _, err := codec.encode(record)
+		encoded, err := codec.encodeForTransaction(record)
 		output.records.Records, output.err = append(output.records.Records, encoded), cmp.Or(output.err, err)
 	}
 	return output
+}
+
+// traced returns the records with trace headers. It leaves the output unchanged, which may be used again.
+func (o Output) traced(trace []Header) *pb.TopicRecords {
+	if len(trace) == 0 {
+		return o.records
+	}
+	traced := &pb.TopicRecords{Topic: o.records.GetTopic()}
+	for _, r := range o.records.GetRecords() {
+		traced.Records = append(traced.Records, &pb.OutgoingRecord{
+			Key: r.Key, Value: r.Value, TimestampMs: r.TimestampMs, Partition: r.Partition,
+			Headers: headersToProto(withTrace(headersFromProto(r.Headers), trace)),
+		})
+	}
+	return traced
 }
 
 // Transact writes all of the outputs, or none. To acknowledge an input with them, use
@@ -32,11 +48,12 @@ func (c *Client) Transact(ctx context.Context, outputs ...Output) error {
 
 // transact returns false without an error if one of the request's inputs is lost.
 func (c *Client) transact(ctx context.Context, request *pb.TransactRequest, outputs []Output) (bool, error) {
+	trace := c.config.Propagator.headers(ctx)
 	for _, output := range outputs {
 		if output.err != nil {
 			return false, output.err
 		}
-		request.Outputs = append(request.Outputs, output.records)
+		request.Outputs = append(request.Outputs, output.traced(trace))
 	}
 	request.TransactionalIdPrefix = c.config.TransactionalIDPrefix
 	select {

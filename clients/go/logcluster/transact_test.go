@@ -66,8 +66,7 @@ func TestTransact(t *testing.T) {
 
 	scenario(t, "names the ends of each partition's input, and holds back Close", func(b *broker) {
 		s, f := b.subscribe("0", "1", "2")
-		other := &pb.PartitionRecords{Partition: 1, Records: []*pb.Record{{Offset: 7}, {Offset: 8}, {Offset: 9}}}
-		f.push(&pb.SubscribeResponse{Partitions: []*pb.PartitionRecords{other}})
+		f.pushRecords(1, &pb.Record{Offset: 7}, &pb.Record{Offset: 8}, &pb.Record{Offset: 9})
 		must(s.Next(ctx, 10))
 		transact(s.Transact)
 		start(s.Close)
@@ -80,6 +79,28 @@ func TestTransact(t *testing.T) {
 			offsets = append(offsets, ack.Offset)
 		}
 		b.equal([]any{offsets, f.left.Load()}, []any{[]int64{0, 2, 7, 9}, true})
+	})
+
+	scenario(t, "uses the cursor of the newest delivery, and leaves out acknowledged messages", func(b *broker) {
+		s, f := b.subscribe("0", "1")
+		must(s.Next(ctx, 2))[0].Ack()
+		f.end(errBroken)
+		f = b.accept(0, "1", "2")
+		transact(s.Transact)
+		var request pb.TransactRequest
+		b.expect("Transact", &request).decide(committed, "")
+		b.equal([]any{len(request.Acknowledgements), request.Acknowledgements[0].Cursor}, []any{1, f.cursor})
+		b.equal(must(s.Next(ctx, 2))[0].Value, 2)
+	})
+
+	scenario(t, "reports how long a lost batch took", func(b *broker) {
+		s, f := b.subscribe("0")
+		must(s.Next(ctx, 1))
+		f.keepAlive(20 * time.Second)
+		transact(s.Transact)
+		b.expectTransact("", false).decide(inputLost, "")
+		b.askNext(s)
+		b.equal(b.accept(-1).slowest().Round(time.Second), 20*time.Second)
 	})
 
 	scenario(t, "holds back Next while it runs", func(b *broker) {

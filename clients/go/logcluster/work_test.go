@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -36,9 +37,23 @@ type worker struct {
 
 // work starts a worker, and occupies all of its handlers.
 func (b *broker) work(concurrency int) *worker {
+	w := b.startWork(logcluster.WorkConfig{Concurrency: concurrency}, concurrency)
+	b.expect("Receive", &pb.ReceiveRequest{}).reply(leases(concurrency))
+	return w
+}
+
+func (b *broker) expectReceive(count int32) *call {
+	b.Helper()
+	var request pb.ReceiveRequest
+	c := b.expect("Receive", &request)
+	b.equal([]any{request.MaxRecords, request.Worker.GetId() != ""}, []any{count, true})
+	return c
+}
+
+func (b *broker) startWork(config logcluster.WorkConfig, jobs int) *worker {
 	ctx, stop := context.WithCancel(ctx)
-	w := &worker{jobs: make([]heldJob, concurrency), stop: stop}
-	config := logcluster.WorkConfig{Topic: "t", Group: "g", Concurrency: concurrency}
+	w := &worker{jobs: make([]heldJob, jobs), stop: stop}
+	config.Topic, config.Group = "t", "g"
 	w.result = start(func() error {
 		return logcluster.Work(ctx, b.client, text, config, func(ctx context.Context, job *logcluster.Job[string]) error {
 			rest := make(chan func() error)
@@ -51,13 +66,14 @@ func (b *broker) work(concurrency int) *worker {
 			}
 		})
 	})
-	b.expect("Receive", &pb.ReceiveRequest{}).reply(leases(concurrency))
 	return w
 }
 
-func leases(n int) *pb.ReceiveResponse {
-	response := &pb.ReceiveResponse{LeaseMs: 3_000}
-	for i := range int64(n) {
+func leases(n int) *pb.ReceiveResponse { return leasesFrom(0, n, false) }
+
+func leasesFrom(first int64, n int, mayPrefetch bool) *pb.ReceiveResponse {
+	response := &pb.ReceiveResponse{LeaseMs: 3_000, MayPrefetch: mayPrefetch}
+	for i := first; i < first+int64(n); i++ {
 		response.Leases = append(response.Leases, &pb.RecordLease{Receipt: fmt.Sprint(i), Record: &pb.Record{Offset: i}})
 	}
 	return response
@@ -79,6 +95,10 @@ func (b *broker) expectSettle(want ...string) *call {
 func (b *broker) settle(want string, outcome pb.ReceiptOutcome) {
 	b.Helper()
 	b.expectSettle(want).reply(&pb.SettleResponse{Outcomes: []pb.ReceiptOutcome{outcome}})
+}
+
+func (c *call) confirm(count int) {
+	c.reply(&pb.SettleResponse{Outcomes: slices.Repeat([]pb.ReceiptOutcome{done}, count)})
 }
 
 func TestWork(t *testing.T) {
@@ -110,37 +130,92 @@ func TestWork(t *testing.T) {
 		b.expectNone("Settle", time.Minute)
 	})
 
-	scenario(t, "acknowledges only if each send is stored or its failure was seen", func(b *broker) {
-		p, jobs := b.producer(), b.work(4).jobs
-		p.Send(jobs[0].ctx, invalidRecord)
-		b.is(errorOf(p.Send(jobs[1].ctx, invalidRecord).Wait(ctx)), logcluster.ErrInvalidRecord)
-		b.is(b.producer().Flush(jobs[0].ctx), nil)
-		jobs[0].finish(nil)
-		b.settle("0 RETRY 0", done)
-		jobs[1].finish(nil)
-		b.settle("1 ACKNOWLEDGE 0", done)
-		for _, j := range jobs[2:] {
-			go p.Send(j.ctx, keyed("a")).Wait(ctx)
-			j.finish(nil)
-		}
-		b.expectNone("Settle", time.Millisecond)
-		b.expectSend("first", false, "a").reply(stored(0))
-		b.settle("2 ACKNOWLEDGE 0", done)
-		b.expectSend("next", false, "a").end(refuse("DiskFull", 0))
-		b.settle("3 RETRY 0", done)
+	scenario(t, "sends the stack of a panic", func(b *broker) {
+		b.work(1).jobs[0].rest <- func() error { panic("boom") }
+		var request pb.SettleRequest
+		b.expect("Settle", &request)
+		b.equal([]any{request.Actions[0].Reason, strings.Contains(request.Actions[0].Traceback, "work_test.go")}, []any{"panic: boom", true})
 	})
 
-	scenario(t, "reports a handler's failure to its Flush once", func(b *broker) {
-		p, j := b.producer(), b.work(1).jobs[0]
-		p.Send(j.ctx, invalidRecord)
-		b.is(p.Flush(ctx), logcluster.ErrInvalidRecord)
-		b.is(p.Flush(j.ctx), logcluster.ErrInvalidRecord)
-		p.Send(j.ctx, invalidRecord)
-		b.is(p.Flush(j.ctx), logcluster.ErrInvalidRecord)
-		b.is(p.Flush(j.ctx), nil)
-		j.finish(nil)
-		b.settle("0 ACKNOWLEDGE 0", done)
+	scenario(t, "lets outcomes share two calls, and starts a suspicious job only after them", func(b *broker) {
+		w := b.startWork(logcluster.WorkConfig{Concurrency: 4}, 5)
+		b.expectReceive(4).reply(leases(4))
+		for _, j := range w.jobs[:4] {
+			j.finish(nil)
+		}
+		b.expectReceive(1).reply(leasesFrom(4, 1, false))
+		first, second := b.expectSettle("0 ACKNOWLEDGE 0"), b.expectSettle("1 ACKNOWLEDGE 0")
+		b.expectNone("Settle", time.Millisecond)
+		first.confirm(1)
+		second.confirm(1)
+		c := b.expectSettle("2 ACKNOWLEDGE 0", "3 ACKNOWLEDGE 0")
+		b.equal(w.jobs[4].Job == nil, true)
+		c.confirm(2)
+		b.equal(w.jobs[4].Job == nil, false)
 	})
+
+	// prefetching returns a worker that runs job 1, and has asked for one more.
+	prefetching := func(b *broker) *worker {
+		w := b.startWork(logcluster.WorkConfig{}, 3)
+		b.expectReceive(1).reply(leasesFrom(0, 1, true))
+		w.jobs[0].finish(nil)
+		b.settle("0 ACKNOWLEDGE 0", done)
+		b.expectReceive(2).reply(leasesFrom(1, 1, true))
+		return w
+	}
+
+	scenario(t, "prefetches quick jobs, and releases those that have waited", func(b *broker) {
+		w := prefetching(b)
+		b.expectReceive(1).reply(leasesFrom(2, 1, true))
+		go w.jobs[1].Extend(ctx, time.Hour)
+		b.settle("1 EXTEND 3600000", done)
+		b.expectNone("Settle", 900*time.Millisecond)
+		b.settle("2 RELEASE 0", done)
+		b.expectNone("Receive", time.Minute)
+	})
+
+	scenario(t, "releases at once a job that must not wait", func(b *broker) {
+		prefetching(b)
+		b.expectReceive(1).reply(leasesFrom(2, 1, false))
+		b.settle("2 RELEASE 0", done)
+		b.expectNone("Receive", time.Second)
+	})
+
+	scenario(t, "releases the jobs of a call that was in flight at a stop", func(b *broker) {
+		w := prefetching(b)
+		c := b.expectReceive(1)
+		w.stop()
+		w.jobs[1].finish(nil)
+		b.settle("1 ACKNOWLEDGE 0", done)
+		c.reply(leasesFrom(2, 1, true))
+		b.settle("2 RELEASE 0", done)
+		b.is(<-w.result, nil)
+	})
+
+	scenario(t, "does not prefetch slow jobs", func(b *broker) {
+		w := b.startWork(logcluster.WorkConfig{}, 1)
+		b.expectReceive(1).reply(leasesFrom(0, 1, true))
+		time.Sleep(300 * time.Millisecond)
+		w.jobs[0].finish(nil)
+		b.expectReceive(1)
+	})
+
+	for _, limits := range [][2]time.Duration{{500, 0}, {0, 500}, {500, 900}, {900, 500}} {
+		scenario(t, fmt.Sprint("frees the slot of a hung handler, with the limits ", limits), func(b *broker) {
+			w, response, began := b.startWork(logcluster.WorkConfig{TimeLimit: limits[0] * time.Millisecond}, 1), leases(1), time.Now()
+			response.TimeLimitMs = int64(limits[1])
+			b.expectReceive(1).reply(response)
+			w.jobs[0].rest <- func() error { time.Sleep(time.Minute); return nil }
+			var request pb.SettleRequest
+			b.expect("Settle", &request).confirm(1)
+			b.equal(time.Since(began), 500*time.Millisecond)
+			b.equal(strings.HasPrefix(request.Actions[0].Reason, "TimeLimitExceeded: "), true)
+			b.is(context.Cause(w.jobs[0].ctx), logcluster.ErrTimeLimitExceeded)
+			b.is(w.jobs[0].Ack(ctx), logcluster.ErrInvalidRequest)
+			b.expectReceive(1)
+			b.expectNone("Settle", 2*time.Minute)
+		})
+	}
 
 	scenario(t, "stops extending a settled job whose handler still runs", func(b *broker) {
 		j := b.work(1).jobs[0]
@@ -173,7 +248,7 @@ func TestWork(t *testing.T) {
 		b.settle("0 ACKNOWLEDGE 0", done)
 		receive := b.expect("Receive", &pb.ReceiveRequest{})
 		w.stop()
-		synctest.Wait()
+		<-receive.Context().Done()
 		b.is(receive.Context().Err(), context.Canceled)
 		b.settle("1 EXTEND 3000", done)
 		w.jobs[1].finish(nil)

@@ -21,25 +21,41 @@ type millis int64
 func (m millis) duration() time.Duration { return time.Duration(m) * time.Millisecond }
 
 type request struct {
-	ID, On, Concurrency         int
+	ID, On, As, Concurrency     int
+	Name                        string
+	Config                      map[string]string
+	Partition                   *int32
 	Do, Address, User, Password string
 	Topic, Group, Codec         string
 	Action, Reason              string
 	Fail                        *string
-	Latest, Batch               bool
+	Latest, Batch, Retry, Raise bool
 	Wait                        *bool
 	Offset                      *int64
-	Partitions                  []int32
+	Partitions                  json.RawMessage // a list, or for a new topic a number
 	Inputs                      []int
 	Records, Outputs            []outgoing
 
-	CAFile            string `json:"ca_file"`
-	Timeout           millis `json:"timeout_ms"`
-	Lease             millis `json:"lease_ms"`
-	Delay             millis `json:"delay_ms"`
-	Timestamp         *int64 `json:"timestamp_ms"`
-	MaxUnacknowledged int32  `json:"max_unacknowledged"`
-	SkipDeleted       bool   `json:"skip_deleted"`
+	CAFile            string  `json:"ca_file"`
+	Timeout           millis  `json:"timeout_ms"`
+	Lease             millis  `json:"lease_ms"`
+	TimeLimit         millis  `json:"time_limit_ms"`
+	Deadline          *millis `json:"deadline_ms"`
+	PasswordFile      string  `json:"password_file"`
+	ClientID          string  `json:"client_id"`
+	ExistOK           bool    `json:"exist_ok"`
+	ManualAck         bool    `json:"manual_ack"`
+	Delay             millis  `json:"delay_ms"`
+	Timestamp         *int64  `json:"timestamp_ms"`
+	MaxUnacknowledged int32   `json:"max_unacknowledged"`
+	SkipDeleted       bool    `json:"skip_deleted"`
+}
+
+func partitionsOf[T any](r request) (partitions T) {
+	if r.Partitions != nil {
+		check(json.Unmarshal(r.Partitions, &partitions))
+	}
+	return partitions
 }
 
 type header struct {
@@ -55,10 +71,16 @@ type outgoing struct {
 	Partition *int32
 	Timestamp *int64 `json:"timestamp_ms"`
 	Delay     millis `json:"delay_ms"`
+	TTL       millis `json:"ttl_ms"`
+	Priority  uint8
+	MessageID string `json:"message_id"`
 }
 
 func toRecord[T any](o outgoing) logcluster.Record[T] {
-	record := logcluster.Record[T]{Key: o.Key, Tombstone: o.Value == nil, Partition: o.Partition, Delay: o.Delay.duration()}
+	record := logcluster.Record[T]{
+		Key: o.Key, Tombstone: o.Value == nil, Partition: o.Partition, Delay: o.Delay.duration(),
+		TTL: o.TTL.duration(), Priority: o.Priority, MessageID: o.MessageID,
+	}
 	if o.Value != nil {
 		check(json.Unmarshal(*o.Value, &record.Value))
 	}
@@ -129,6 +151,9 @@ func perform(ctx context.Context, r request) (any, error) {
 			cancel.(context.CancelFunc)()
 		}
 		return nil, nil
+	}
+	if handler, ok := targets.Load(r.As); ok && r.As != 0 {
+		ctx = handler.(interface{ context() context.Context }).context()
 	}
 	t, _ := targets.Load(r.On)
 	return t.(target).perform(ctx, r)

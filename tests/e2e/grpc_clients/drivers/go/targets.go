@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"sync"
 	"time"
 
 	"logcluster.example/clients/go/logcluster"
@@ -19,7 +20,10 @@ type input interface {
 }
 
 func connect(ctx context.Context, r request) error {
-	config := logcluster.Config{Address: r.Address, User: r.User, Password: r.Password, Timeout: r.Timeout.duration()}
+	config := logcluster.Config{
+		Address: r.Address, User: r.User, Password: r.Password, PasswordFile: r.PasswordFile,
+		ClientID: r.ClientID, Timeout: r.Timeout.duration(),
+	}
 	if r.CAFile != "" {
 		pem, err := os.ReadFile(r.CAFile)
 		check(err)
@@ -33,8 +37,24 @@ func connect(ctx context.Context, r request) error {
 
 func (c client) perform(ctx context.Context, r request) (any, error) {
 	switch {
+	case r.Do == "close" && r.Deadline != nil:
+		ctx, cancel := context.WithTimeout(ctx, r.Deadline.duration())
+		defer cancel()
+		return nil, c.Shutdown(ctx)
 	case r.Do == "close":
 		return nil, c.Close()
+	case r.Do == "create_topic":
+		config := logcluster.TopicConfig{Name: r.Name, Partitions: partitionsOf[int32](r), Config: r.Config, ExistOK: r.ExistOK}
+		return fromTopic(c.CreateTopic(ctx, config))
+	case r.Do == "describe_topic":
+		return fromTopic(c.DescribeTopic(ctx, r.Name))
+	case r.Do == "lag":
+		lags, err := c.Lag(ctx, r.Group)
+		described := []object{}
+		for _, l := range lags {
+			described = append(described, object{"topic": l.Topic, "partition": l.Partition, "end_offset": l.EndOffset, "lag": l.Lag})
+		}
+		return described, err
 	case r.Do == "transact":
 		var outputs []logcluster.Output
 		for _, o := range r.Outputs {
@@ -53,6 +73,18 @@ func (c client) perform(ctx context.Context, r request) (any, error) {
 	return nil, open(ctx, c.Client, logcluster.Bytes(), r)
 }
 
+func fromTopic(topic logcluster.TopicInfo, err error) (any, error) {
+	var partitions []object
+	for _, p := range topic.Partitions {
+		described := object{"partition": p.Partition, "leader": p.Leader, "replicas": p.Replicas, "in_sync": p.InSync}
+		if p.Leader < 0 {
+			described["leader"] = nil
+		}
+		partitions = append(partitions, described)
+	}
+	return object{"name": topic.Name, "config": topic.Config, "partitions": partitions}, err
+}
+
 func open[T any](ctx context.Context, c *logcluster.Client, codec logcluster.Codec[T], r request) error {
 	switch r.Do {
 	case "producer":
@@ -61,8 +93,8 @@ func open[T any](ctx context.Context, c *logcluster.Client, codec logcluster.Cod
 		return err
 	case "subscribe":
 		config := logcluster.SubscribeConfig{
-			Topics: []string{r.Topic}, Group: r.Group, Partitions: r.Partitions, MaxUnacknowledged: r.MaxUnacknowledged,
-			SkipDeleted: r.SkipDeleted,
+			Topics: []string{r.Topic}, Group: r.Group, Partitions: partitionsOf[[]int32](r),
+			MaxUnacknowledged: r.MaxUnacknowledged, SkipDeleted: r.SkipDeleted, ManualAck: r.ManualAck,
 		}
 		switch {
 		case r.Latest:
@@ -73,10 +105,20 @@ func open[T any](ctx context.Context, c *logcluster.Client, codec logcluster.Cod
 			config.Start = logcluster.FromTime(time.UnixMilli(*r.Timestamp))
 		}
 		s, err := logcluster.Subscribe(ctx, c, codec, config)
-		targets.Store(r.ID, &subscription[T]{Subscription: s})
+		targets.Store(r.ID, &subscription[T]{Subscription: s, isManual: r.ManualAck})
 		return err
 	}
-	targets.Store(r.ID, startWorker(c, codec, r))
+	config := logcluster.WorkConfig{
+		Topic: r.Topic, Group: r.Group, Concurrency: r.Concurrency, Lease: r.Lease.duration(), TimeLimit: r.TimeLimit.duration(),
+	}
+	startPool(r, func(ctx context.Context, p *pool) error {
+		return logcluster.Work(ctx, c, codec, config, func(ctx context.Context, j *logcluster.Job[T]) error {
+			in, t := fromRecord(j.Message), newTask(ctx)
+			in["delivery_count"] = j.DeliveryCount
+			p.started <- started{in, job[T]{t, j}}
+			return <-t.result
+		})
+	})
 	return nil
 }
 
@@ -101,20 +143,41 @@ func (p producer[T]) perform(ctx context.Context, r request) (any, error) {
 		if position, err := result.Wait(ctx); err != nil {
 			outcomes = append(outcomes, object{"error": fromError(err)})
 		} else {
-			outcomes = append(outcomes, object{"partition": position.Partition, "offset": position.Offset})
+			outcomes = append(outcomes, object{"partition": position.Partition, "offset": position.Offset, "duplicate": result.Duplicate()})
 		}
 	}
 	return outcomes, nil
 }
 
-type subscription[T any] struct{ *logcluster.Subscription[T] }
+type subscription[T any] struct {
+	*logcluster.Subscription[T]
+	isManual       bool
+	unacknowledged sync.Map // messages by their position
+}
 
 func (s *subscription[T]) perform(ctx context.Context, r request) (any, error) {
 	switch r.Do {
 	case "close":
 		return nil, s.Close()
 	case "ack":
-		s.Ack()
+		if r.Offset == nil {
+			s.Ack()
+		} else if message, ok := s.unacknowledged.LoadAndDelete(logcluster.Position{Partition: *r.Partition, Offset: *r.Offset}); ok {
+			message.(logcluster.Message[T]).Ack()
+		}
+		return nil, nil
+	case "process":
+		config := logcluster.ProcessConfig[T]{Concurrency: r.Concurrency, TimeLimit: r.TimeLimit.duration()}
+		if r.Retry {
+			config.Retry = func(logcluster.Message[T], error, int) bool { return true }
+		}
+		startPool(r, func(ctx context.Context, p *pool) error {
+			return s.Process(ctx, config, func(ctx context.Context, message logcluster.Message[T]) error {
+				t := newTask(ctx)
+				p.started <- started{fromRecord(message), t}
+				return <-t.result
+			})
+		})
 		return nil, nil
 	}
 	limit := 1
@@ -122,6 +185,12 @@ func (s *subscription[T]) perform(ctx context.Context, r request) (any, error) {
 		limit = 500
 	}
 	batch, err := s.Next(ctx, limit)
+	if !s.isManual {
+		s.unacknowledged.Clear()
+	}
+	for _, message := range batch {
+		s.unacknowledged.Store(message.Position, message)
+	}
 	if errors.Is(err, logcluster.ErrClosed) {
 		return nil, nil
 	} else if errors.Is(err, logcluster.ErrUndecodableRecord) {
@@ -132,69 +201,4 @@ func (s *subscription[T]) perform(ctx context.Context, r request) (any, error) {
 		records = append(records, fromRecord(message))
 	}
 	return records, err
-}
-
-type worker[T any] struct {
-	started chan job[T] // closed when Work has returned
-	stop    context.CancelFunc
-	done    chan struct{}
-	err     error
-}
-
-func startWorker[T any](c *logcluster.Client, codec logcluster.Codec[T], r request) *worker[T] {
-	ctx, stop := context.WithCancel(context.Background())
-	w := &worker[T]{started: make(chan job[T]), stop: stop, done: make(chan struct{})}
-	config := logcluster.WorkConfig{Topic: r.Topic, Group: r.Group, Concurrency: r.Concurrency, Lease: r.Lease.duration()}
-	go func() {
-		w.err = logcluster.Work(ctx, c, codec, config, func(ctx context.Context, j *logcluster.Job[T]) error {
-			result := make(chan error, 1)
-			w.started <- job[T]{j, ctx, result}
-			return <-result
-		})
-		close(w.started)
-		close(w.done)
-	}()
-	return w
-}
-
-func (w *worker[T]) perform(_ context.Context, r request) (any, error) {
-	if r.Do == "close" {
-		w.stop()
-		<-w.done
-		return nil, w.err
-	}
-	j, ok := <-w.started
-	if !ok {
-		return nil, w.err
-	}
-	targets.Store(r.ID, j)
-	in := fromRecord(j.Message)
-	in["delivery_count"] = j.DeliveryCount
-	return in, nil
-}
-
-type job[T any] struct {
-	*logcluster.Job[T]
-	ctx    context.Context
-	result chan error
-}
-
-func (j job[T]) perform(ctx context.Context, r request) (any, error) {
-	switch {
-	case r.Do == "lost":
-		return errors.Is(context.Cause(j.ctx), logcluster.ErrLeaseExpired), nil
-	case r.Do == "finish":
-		if r.Fail != nil {
-			j.result <- errors.New(*r.Fail)
-		}
-		close(j.result)
-		return nil, nil
-	case r.Action == "ack":
-		return nil, j.Ack(ctx)
-	case r.Action == "retry":
-		return nil, j.Retry(ctx, r.Delay.duration())
-	case r.Action == "reject":
-		return nil, j.Reject(ctx, r.Reason)
-	}
-	return nil, j.Extend(ctx, r.Delay.duration())
 }
