@@ -41,6 +41,9 @@ class ClientConnection(LaneConnection[ClientCall]):
         if not self.ready.done():
             self.ready.set_result(None)
 
+    def greeting(self) -> asyncio.Future[None] | None:
+        return self.ready
+
     def on_closed(self, error: Exception | None) -> None:
         if not self.ready.done():
             self.ready.set_exception(error or ConnectionResetError(CLOSED_EARLY))

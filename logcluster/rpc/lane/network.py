@@ -20,6 +20,7 @@ from typing import Any, Final, Protocol, TypeVar
 from logcluster.model import limits
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.lane import frames
+from logcluster.rpc.lane.addresses import addresses_of, first_responsive
 from logcluster.rpc.writes import is_uvloop_tcp
 from logcluster.runtime.turn_end import TurnEnd
 
@@ -79,6 +80,10 @@ class Listener(Protocol):
 
 class LaneProtocol(asyncio.BufferedProtocol):
     """What a network attaches to a transport."""
+
+    def greeting(self) -> asyncio.Future[None] | None:
+        """A future that is done when the peer has responded or the connection has ended, if the protocol has one."""
+        return None
 
 
 ConnectionType = TypeVar("ConnectionType", bound=LaneProtocol)
@@ -165,16 +170,31 @@ class TcpNetwork:
     async def connect(
         self, factory: Callable[[], ConnectionType], endpoint: Endpoint, *, ssl_context: ssl.SSLContext | None
     ) -> ConnectionType:
-        loop = asyncio.get_running_loop()
-        _transport, protocol = await loop.create_connection(
-            factory,
-            endpoint.host,
-            endpoint.port,
-            ssl=ssl_context,
-            ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if ssl_context else None,
-            ssl_shutdown_timeout=SHUTDOWN_TIMEOUT_S if ssl_context else None,
-        )
-        return protocol
+        async def open_at(address: str) -> tuple[asyncio.Transport, ConnectionType]:
+            return await asyncio.get_running_loop().create_connection(
+                factory,
+                address,
+                endpoint.port,
+                ssl=ssl_context,
+                server_hostname=endpoint.host if ssl_context else None,
+                ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if ssl_context else None,
+                ssl_shutdown_timeout=SHUTDOWN_TIMEOUT_S if ssl_context else None,
+            )
+
+        async def hear_from(address: str) -> tuple[asyncio.Transport, ConnectionType]:
+            transport, protocol = await open_at(address)
+            try:
+                if (greeting := protocol.greeting()) is not None:
+                    await asyncio.wait([greeting])  # the caller examines its result
+            except asyncio.CancelledError:
+                transport.abort()
+                raise
+            return transport, protocol
+
+        addresses = await addresses_of(endpoint.host, endpoint.port)
+        if len(addresses) == 1:
+            return (await open_at(addresses[0]))[1]
+        return (await first_responsive(addresses, hear_from, lambda opened: opened[0].abort()))[1]
 
 
 class PacedTcpNetwork(TcpNetwork):
