@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from logcluster.devcluster.layout import NodePlan, NodePorts
     from logcluster.devcluster.processes import ProcessState
     from logcluster.testing.clock import ClusterClock
+    from logcluster.testing.deliveries import FakeDelivery
     from logcluster.testing.failures import BrokerFailed
     from logcluster.testing.in_process import InProcessCluster
     from logcluster.testing.jobs import JobResult, JobResults
@@ -39,6 +40,7 @@ __all__ = [
     "BrokerFailed",
     "Cluster",
     "ClusterClock",
+    "FakeDelivery",
     "InProcessCluster",
     "JobResult",
     "JobResults",
@@ -53,6 +55,7 @@ _MODULES = {
     "BrokerFailed": "failures",
     "Cluster": "processes",
     "ClusterClock": "clock",
+    "FakeDelivery": "deliveries",
     "InProcessCluster": "in_process",
     "JobResult": "jobs",
     "JobResults": "jobs",
