@@ -54,7 +54,7 @@ TARGETS = (
         "logcluster.client.consumer",
         "Consumer",
         base="logcluster.sync.reading.BlockingReader",
-        internal=frozenset({"take_loop", "seen", "take_batch", "give_back", "is_at"}),
+        internal=frozenset({"take_loop", "iterate_for", "seen", "take_batch", "give_back", "is_at"}),
     ),
     Target(
         "logcluster.client.group.consumer",

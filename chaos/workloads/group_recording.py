@@ -118,6 +118,9 @@ class MemberRecorder:
     def is_waiting(self) -> bool:
         return self._assignment.is_waiting
 
+    async def wait_until_idle(self) -> None:
+        await self._assignment.wait_until_idle()
+
     async def look_again(self) -> None:
         """As `Assignment.look_again`; another `resume` for each partition that waits."""
         await self._resume(sorted(self._assignment.unstable), self._assignment.look_again())

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import random
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -39,6 +39,7 @@ from logcluster.client.misuse import RequiresAsyncWith, misuse
 from logcluster.client.offsets import Isolation, isolation_to_wire
 from logcluster.client.open_producers import OpenProducers
 from logcluster.client.option_checks import (
+    check_close_timeout,
     check_rack,
     check_range,
     check_traces,
@@ -99,7 +100,7 @@ def connect(  # noqa: PLR0913 - what a client can be told
     metadata_age_ms_max: int = 30_000,
     tls: Tls | bool | None = None,
     user: str | None = None,
-    password: str | None = None,
+    password: str | Callable[[], str] | None = None,
     password_file: str | Path | None = None,
     token: str | None = None,
     token_file: str | Path | None = None,
@@ -128,7 +129,8 @@ def connect(  # noqa: PLR0913 - what a client can be told
             Host names are always verified. `False` disables TLS. By default, it is off unless a variable or the profile
             enables it; their files also apply with `True`.
         user: The user name, for a cluster that has users. Requires `password` or `password_file`.
-        password: The password. The client authenticates with SCRAM, so the password itself is never sent.
+        password: The password. The client authenticates with SCRAM, so the password itself is never sent. A
+            function is called for each new connection, on an event loop, so it should return quickly.
         password_file: A file whose first line is the password. It is read for each new connection, so the password can
             be rotated.
         token: An OIDC bearer token, instead of a user name and password.
@@ -171,6 +173,7 @@ def connect(  # noqa: PLR0913 - what a client can be told
         rack=rack,
         follows_brokers=True,
         checks_group_topics=True,
+        names_process=True,
     )
     return Client(
         found.endpoints,
@@ -331,14 +334,20 @@ class Client:
     ) -> None:
         await self._close(error)
 
-    async def close(self) -> None:
+    async def close(self, *, timeout_ms: int | None = None) -> None:
         """Flush and close all open producers, then disconnect. An open transaction is aborted.
 
         Does nothing if the client is already closed, or in a forked child process.
 
+        Args:
+            timeout_ms: How long to wait for the records of all producers; see `Producer.close`.
+
         Raises:
             RecordsLost: Records whose results were never checked could not be written.
         """
+        check_close_timeout(timeout_ms)
+        if timeout_ms is not None and self._context is not None:
+            self._context.producers.close_within(timeout_ms)
         await self._close(None)
 
     async def _close(self, error: BaseException | None) -> None:
@@ -699,7 +708,7 @@ class Client:
             raise InvalidRequest(
                 "`until` and `partitions` cannot be used with `group`, because the group assigns the partitions"
             )
-        group_options = read_group_options(topics, given, start=start)
+        group_options = read_group_options(topics, given, start=start, process=self._open().process_name)
         context, group = self._open(), group_options.member.group
         return GroupConsumer(
             group_options,

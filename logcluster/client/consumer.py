@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
@@ -21,6 +22,7 @@ from logcluster.client.error_text import add_note
 from logcluster.client.fetching.chunk import Chunk
 from logcluster.client.fetching.deliveries import Deliveries, Firsts
 from logcluster.client.fetching.fetcher import Fetcher
+from logcluster.client.fetching.loops import Loop
 from logcluster.client.fetching.options import FetchOptions
 from logcluster.client.fetching.partition_source import MakeSource
 from logcluster.client.fetching.selection import find_positions
@@ -41,6 +43,7 @@ from logcluster.runtime.time_limit import time_limit
 
 logger = logging.getLogger("logcluster.client")
 
+Item = TypeVar("Item")
 Taken = TypeVar("Taken", list[ConsumerRecord[Any, Any]], RecordColumns[Any, Any])
 
 
@@ -77,6 +80,7 @@ class Consumer(Generic[Value_co, Key_co]):
         self._clock = context.clock
         self._options = options
         self._max_records = max_records
+        self._foreign_loop: Loop | None = None
         self._start_over()
 
     def _start_over(self) -> None:
@@ -132,8 +136,7 @@ class Consumer(Generic[Value_co, Key_co]):
     def stop(self) -> None:
         """Stop delivering records. Iteration, `read` and `process` then end normally.
 
-        A group consumer waits for running handlers and commits the processed records. It first finishes the earlier
-        records of each partition, so that the commit has no gaps and no record is handled twice.
+        A group consumer waits for running handlers and commits the processed records, so that none is handled twice.
 
         This method can be called at any time, including from a signal handler. Calling it again has no effect.
         """
@@ -142,9 +145,12 @@ class Consumer(Generic[Value_co, Key_co]):
             return
         self._is_stopping = True
         for state in self._subscription.states:
-            self._deliveries.end(state)
+            self._end(state)
         if self._fetcher is not None:
             self._fetcher.tell()
+
+    def _end(self, state: PartitionState) -> None:
+        self._deliveries.end(state)
 
     async def close(self) -> None:
         """Stop fetching and release the consumer's resources. Does nothing if it is already closed."""
@@ -156,10 +162,32 @@ class Consumer(Generic[Value_co, Key_co]):
 
     def __aiter__(self) -> Resumable[ConsumerRecord[Value_co, Key_co]]:
         """Iterate over records. After a cancellation or an error, the iterator continues with the next record."""
-        return Resumable(self._records)
+        return self._iterator(self._records)
 
-    async def _records(self, renew: Renew) -> AsyncGenerator[ConsumerRecord[Any, Any], None]:
+    def _iterator(self, begin: Callable[[Renew, Loop], AsyncGenerator[Item, None]]) -> Resumable[Item]:
+        loop = self._foreign_loop or Loop()
+        iterator = Resumable(lambda renew: begin(renew, loop))
+        if loop is not self._foreign_loop:
+            loop.watch(iterator)
+        return iterator
+
+    def iterate_for(self, loop: Loop, begin: Callable[[], Item]) -> Item:
+        """Create an iterator on behalf of a loop in another thread.
+
+        Used by the client itself; not for applications.
+        """
+        self._foreign_loop = loop
         try:
+            return begin()
+        finally:
+            self._foreign_loop = None
+
+    def _begin_reading(self, loop: Loop | None) -> None:
+        """A loop takes its first step, or with None, the application reads in another way."""
+
+    async def _records(self, renew: Renew, loop: Loop) -> AsyncGenerator[ConsumerRecord[Any, Any], None]:
+        try:
+            self._begin_reading(loop)
             while True:
                 for record in self._deliveries.loop(self._loop_yield.run, self._loop_yield.looked_ms):
                     yield record
@@ -189,7 +217,7 @@ class Consumer(Generic[Value_co, Key_co]):
             No records are consumed, and iteration can continue.
         """
         check_batch_bound(max_records)
-        return Resumable(lambda renew: self._batches(renew, Deliveries.take, max_records, max_wait_ms))
+        return self._iterator(partial(self._batches, Deliveries.take, max_records, max_wait_ms))
 
     def columns(
         self, *, max_records: int | None = None, max_wait_ms: int | None = None
@@ -210,16 +238,18 @@ class Consumer(Generic[Value_co, Key_co]):
             No records are consumed, and iteration can continue.
         """
         check_batch_bound(max_records)
-        return Resumable(lambda renew: self._batches(renew, Deliveries.take_columns, max_records, max_wait_ms))
+        return self._iterator(partial(self._batches, Deliveries.take_columns, max_records, max_wait_ms))
 
     async def _batches(
         self,
-        renew: Renew,
         take: Callable[[Deliveries, int | None], Taken],
         max_records: int | None,
         max_wait_ms: int | None,
+        renew: Renew,
+        loop: Loop,
     ) -> AsyncGenerator[Taken, None]:
         try:
+            self._begin_reading(loop)
             while True:
                 await self._ask_for_more()
                 deadline_ms = None if max_wait_ms is None else self._clock.monotonic_ms() + max_wait_ms
@@ -238,12 +268,14 @@ class Consumer(Generic[Value_co, Key_co]):
             renew()
             raise
 
-    async def take_loop(self, max_records: int) -> Iterator[ConsumerRecord[Any, Any]] | None:
+    async def take_loop(self, max_records: int, loop: Loop) -> Iterator[ConsumerRecord[Any, Any]] | None:
         """Return the next records of one partition for a loop in another thread, or `None` at the end.
 
         Used by the client itself; not for applications. The consumer tracks the progress of that loop, and may end the
         iterator early.
         """
+        if not loop.has_begun:
+            self._begin_reading(loop)
         await self._ask_for_more()
         if not self._deliveries.has_ready and not await self._load():
             return None
@@ -255,13 +287,6 @@ class Consumer(Generic[Value_co, Key_co]):
         Used by the client itself; not for applications.
         """
         self._deliveries.seen_elsewhere(count)
-
-    def mark_processed(self) -> None:
-        """Mark the current records as processed, because the thread that has read them leaves the consumer's block.
-
-        Used by the client itself; not for applications.
-        """
-        self._deliveries.processed()
 
     async def take_batch(self, max_records: int) -> list[ConsumerRecord[Any, Any]] | None:
         """Return at least one record of one partition, or `None` at the end.
@@ -316,6 +341,7 @@ class Consumer(Generic[Value_co, Key_co]):
         Cancellation:
             No records are consumed; the next call returns them. To read with a time limit, use `timeout_ms`.
         """
+        self._begin_reading(None)
         await self._ask_for_more()
         deadline_ms = None if timeout_ms is None else self._clock.monotonic_ms() + timeout_ms
         deliveries = self._deliveries
@@ -348,9 +374,13 @@ class Consumer(Generic[Value_co, Key_co]):
         self._context.origin.check()
         if self._source.is_overdue:
             await self._source.leave_overdue()
-        self._deliveries.processed()
+        self._acknowledge()
+        self._source.raise_failure()
         if self._loop_yield.is_turn_due():
             await self._let_others_run()
+
+    def _acknowledge(self) -> None:
+        self._deliveries.processed()
 
     async def _let_others_run(self) -> None:
         """Let the event loop do what has become due."""
@@ -394,9 +424,10 @@ class Consumer(Generic[Value_co, Key_co]):
                 continue
             if self._source.is_finished:
                 return False
-            if fetcher.failure is not None or fetcher.interruption is not None or self._scope.is_closed:
+            if fetcher.failure or fetcher.interruption or self._source.has_failure or self._scope.is_closed:
                 if has_some:
                     return False
+                self._source.raise_failure()
                 interruption, fetcher.interruption = fetcher.interruption, None
                 raise fetcher.failure or interruption or ShuttingDown("the consumer is closed")
             if self._is_late(deadline_ms):
@@ -524,8 +555,7 @@ class Consumer(Generic[Value_co, Key_co]):
             targets = [(state, point) for state in states]
         for state, place in targets:
             normalize_point(place)
-            self._deliveries.discard(state)
-            self._deliveries.left_place(state)
+            self._leave_position(state)
             state.start = place
             state.position = None
             state.not_before_ms = 0
@@ -538,6 +568,15 @@ class Consumer(Generic[Value_co, Key_co]):
             self._deliveries.sought(state)
         self._fetcher.pump()
 
+    def _leave_position(self, state: PartitionState) -> None:
+        self._deliveries.discard(state)
+        self._deliveries.left_place(state)
+
+    def _set_paused(self, state: PartitionState, is_paused: bool) -> None:
+        if is_paused:
+            self._deliveries.discard(state)
+        state.is_paused = is_paused
+
     def pause(self, *partitions: PartitionKey) -> None:
         """Stop delivering records from some partitions until `resume` is called.
 
@@ -548,8 +587,7 @@ class Consumer(Generic[Value_co, Key_co]):
             call_and_wait(loop, lambda: self.pause(*partitions))
             return
         for state in self._named(partitions):
-            self._deliveries.discard(state)
-            state.is_paused = True
+            self._set_paused(state, True)
 
     def resume(self, *partitions: PartitionKey) -> None:
         """Continue delivering records from paused partitions.
@@ -561,7 +599,7 @@ class Consumer(Generic[Value_co, Key_co]):
             call_and_wait(loop, lambda: self.resume(*partitions))
             return
         for state in self._named(partitions):
-            state.is_paused = False
+            self._set_paused(state, False)
         if self._fetcher is not None:
             self._fetcher.pump()
 

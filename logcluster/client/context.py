@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import random
+import socket
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
@@ -13,6 +15,7 @@ from logcluster.client.metadata import Metadata
 from logcluster.client.metadata_cache import MetadataCache
 from logcluster.client.open_producers import OpenProducers
 from logcluster.client.origin import Origin
+from logcluster.client.outputs import Outputs
 from logcluster.client.retry import RetryPolicy
 from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.clock import Clock
@@ -34,6 +37,8 @@ class ClientOptions:
     """Whether an idle client refreshes its list of brokers. Simulated clients do not."""
     checks_group_topics: bool = False
     """Whether group consumers look up their topics to warn of missing ones. Simulated clients do not."""
+    names_process: bool = False
+    """Whether members and workers tell operators their host and process id. Simulated clients do not."""
 
 
 Connect = Callable[[], AbstractAsyncContextManager["Context"]]
@@ -63,11 +68,16 @@ class Context:
     standby: Standby | None = None
     """None: a loop that stands still ends memberships."""
     undecided: UndecidedConsumers = field(default_factory=UndecidedConsumers)
+    outputs: Outputs = field(default_factory=Outputs)
 
     @property
     def origin(self) -> Origin:
         """Where the client can be used."""
         return self.connections.origin
+
+    @property
+    def process_name(self) -> str:
+        return f"{socket.gethostname():.200}:{os.getpid()}" if self.options.names_process else ""
 
     def cluster_time_ms(self) -> int:
         """The time by which delays and times to live are stamped."""

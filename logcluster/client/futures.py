@@ -7,9 +7,10 @@ task does not affect the record.
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_right
-from collections.abc import Callable, Generator, Iterable, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from functools import partial
+from itertools import pairwise, repeat
 from typing import Any, Final, overload
 
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread
@@ -62,7 +63,7 @@ class RecordFuture:
         if not batch.is_done:
             raise _no_outcome()
         if batch.error is not None:
-            batch.claimed.add(self._index)
+            batch.take(self._index)
             raise batch.error
         offset = batch.base_offset
         timestamp_ms = batch.log_append_time_ms
@@ -87,7 +88,7 @@ class RecordFuture:
         if not batch.is_done:
             raise _no_outcome()
         if batch.error is not None:
-            batch.claimed.add(self._index)
+            batch.take(self._index)
         return batch.error
 
     def add_done_callback(self, callback: Callable[[RecordFuture], object]) -> None:
@@ -112,10 +113,14 @@ class RecordFuture:
             loop = asyncio.get_running_loop()
             if batch.origin is not None and batch.origin.loop is not loop:
                 batch.origin.check()
-            batch.claimed.add(self._index)
+            batch.take(self._index)
             waiter = loop.create_future()
             batch.waiters.append(waiter)
-            yield from waiter
+            try:
+                yield from waiter
+            except asyncio.CancelledError:
+                self._leaf().abandoned.add(self._index)
+                raise
         return self.result()
 
 
@@ -141,6 +146,16 @@ class SentRecords(Sequence[RecordAck]):
         self._runs.append((batch, index, timestamp_ms))
         self._starts.append(self._count)
         self._count += count
+
+    def places(self, start: int) -> Iterator[tuple[Batch, int]]:
+        """Yield the batch and index of each record from position `start` on, at which a call of `add` began.
+
+        Used by the client itself; not for applications.
+        """
+        first_run = bisect_left(self._starts, start)
+        bounds = pairwise([*self._starts[first_run:], self._count])
+        for (batch, first, _), (begin, end) in zip(self._runs[first_run:], bounds, strict=True):
+            yield from zip(repeat(batch), range(first, first + end - begin))
 
     def add_held(self, future: RecordFuture, timestamp_ms: int) -> None:
         """Add one record that may not have a partition yet; see `find_held`.

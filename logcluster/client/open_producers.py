@@ -55,6 +55,11 @@ class OpenProducers:
         if not self._producers:
             _watched.pop(self, None)
 
+    def close_within(self, timeout_ms: int) -> None:
+        """Limit the close that follows."""
+        for producer in self._producers:
+            producer._close_within(timeout_ms)
+
     async def close(self, error: BaseException | None) -> None:
         """Close each producer as if its block were left, with `error` if there is one.
 
@@ -107,7 +112,7 @@ class OpenProducers:
         with suppress(TimeoutError):
             async with time_limit(EXIT_FLUSH_S * 1000):
                 for producer in list(self._producers):
-                    await producer.flush()
+                    await producer._drain()
             return True
         return False
 

@@ -56,6 +56,11 @@ def check_range(name: str, value: int, low: int, high: int) -> None:
         raise InvalidConfig(f"{name} must be an integer from {low} to {high}, not {value!r}")
 
 
+def check_close_timeout(timeout_ms: int | None) -> None:
+    if timeout_ms is not None:
+        check_range("timeout_ms", timeout_ms, 0, 2**31 - 1)
+
+
 def check_batch_bound(max_records: int | None) -> None:
     """Refuse a bound with which no list of records would ever have one."""
     if max_records is not None:

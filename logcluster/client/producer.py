@@ -22,7 +22,9 @@ from logcluster.client.context import Context
 from logcluster.client.futures import Outcomes, RecordFuture, SentRecords, has_failed, lost_records, wait_for
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread, running_calls
 from logcluster.client.misuse import RequiresAsyncWith, misuse
-from logcluster.client.records import Headers, Key, RecordAck, Value, header_pairs
+from logcluster.client.option_checks import check_close_timeout
+from logcluster.client.outputs import handled_input, running_input
+from logcluster.client.records import Headers, Key, RecordAck, RecordsLost, Value, header_pairs
 from logcluster.client.schedules.calls import cancel
 from logcluster.client.schedules.scheduler import Scheduler
 from logcluster.client.schedules.timing import Timing
@@ -102,6 +104,7 @@ class Producer(Generic[Value, Key]):
         self._clock = context.clock
         self._cluster_clock = context.connections.cluster_clock
         self._buffer_size_bytes = options.buffer_size_bytes
+        self._readers = context.outputs.readers
         self._is_open = False
         self._sender: Sender | None = None
         self._start_over()
@@ -120,6 +123,7 @@ class Producer(Generic[Value, Key]):
             on_failed=self._free_space,
         )
         self._side_senders: dict[type, SideSender[Any]] = {}
+        self._close_deadline_ms: int | None = None
 
     def _side_sender(self, kind: type[_Side]) -> _Side:
         """Create it on first use: every transaction is a producer, and none needs one."""
@@ -188,8 +192,7 @@ class Producer(Generic[Value, Key]):
             raise
         finally:
             await self._stop()
-        lost = lost_records((batch, batch.lost_count) for batch in self._accumulator.failed)
-        self._accumulator.failed.clear()
+        lost = self._take_losses()
         if lost is None:
             return
         if error is None:
@@ -198,14 +201,29 @@ class Producer(Generic[Value, Key]):
         if not isinstance(error, Exception):  # a cancellation or `sys.exit` shows no notes
             logger.error("%s", lost.message)
 
-    async def close(self) -> None:
+    async def close(self, *, timeout_ms: int | None = None) -> None:
         """Flush and close the producer. Does nothing if it is already closed.
+
+        Args:
+            timeout_ms: How long to wait for acknowledgements, in milliseconds. The remaining records then fail, but may
+                have been written. By default, each has its `delivery_timeout_ms`.
 
         Raises:
             RecordsLost: Records whose results were never checked could not be written.
         """
+        check_close_timeout(timeout_ms)
         if self._is_open:
+            if timeout_ms is not None:
+                self._close_within(timeout_ms)
             await self.__aexit__(None, None, None)
+
+    def _close_within(self, timeout_ms: int) -> None:
+        self._close_deadline_ms = self._clock.monotonic_ms() + timeout_ms
+
+    @property
+    def _close_left_ms(self) -> int | None:
+        deadline_ms = self._close_deadline_ms
+        return None if deadline_ms is None else max(0, deadline_ms - self._clock.monotonic_ms())
 
     @property
     def buffered_size_bytes(self) -> int:
@@ -311,7 +329,7 @@ class Producer(Generic[Value, Key]):
             has_waited = True
         return await future
 
-    def send_nowait(  # noqa: PLR0913 - the record's fields
+    def send_nowait(  # noqa: C901, PLR0913 - the record's fields; inlined for speed
         self,
         topic: str,
         value: Value,
@@ -328,8 +346,8 @@ class Producer(Generic[Value, Key]):
     ) -> RecordFuture:
         """Add one record to the buffer and return immediately.
 
-        Checking the result is optional. If the record fails and its result was never checked, closing the producer
-        raises `RecordsLost`.
+        Checking the result is optional. If the record fails and its result was never checked, the next `flush` or
+        `close` raises `RecordsLost`, and the records that were being processed are not acknowledged.
 
         Args:
             topic: The topic name.
@@ -400,10 +418,21 @@ class Producer(Generic[Value, Key]):
             raise
         batch.buffered_size_bytes += size_bytes
         accumulator.buffered_size_bytes = buffered_size_bytes
+        if self._readers or handled_input() is not None:
+            self._note_output(batch, index)
         return RecordFuture(batch, index, timestamp_ms)
 
     _take: Callable[..., RecordFuture] = send_nowait
     """For internal calls. What a subclass adds to `send_nowait` applies only to calls from the application."""
+
+    def _note_output(self, batch: Batch, index: int) -> None:
+        """Make acknowledgements wait for a record. A transaction reports its failures when it commits."""
+        if self._options.transactional_id is None and not self._unrouted.is_moving:
+            self._context.outputs.note(batch, index)
+
+    def _noted(self, future: RecordFuture) -> RecordFuture:
+        self._note_output(future._batch, future._index)
+        return future
 
     def _unusual_timestamp(self, timestamp_ms: object) -> int:
         """Validate a timestamp. A record with an implausible one gets its own batch, which the broker may reject."""
@@ -441,13 +470,15 @@ class Producer(Generic[Value, Key]):
         if self._accumulator.buffered_size_bytes + size_bytes > self._buffer_size_bytes:
             self._refuse(size_bytes)
         if message_id is not None:
-            return self._side_sender(OnceSender).add(
+            future: RecordFuture = self._side_sender(OnceSender).add(
                 topic, value, key, pairs, partition, message_id=message_id, size_bytes=size_bytes
             )
-        assert deliver_at_ms is not None
-        return self._side_sender(Scheduler).add(
-            topic, value, key, pairs, partition, deliver_at_ms=deliver_at_ms, size_bytes=size_bytes
-        )
+        else:
+            assert deliver_at_ms is not None
+            future = self._side_sender(Scheduler).add(
+                topic, value, key, pairs, partition, deliver_at_ms=deliver_at_ms, size_bytes=size_bytes
+            )
+        return self._noted(future)
 
     def _check_side_record(self, timing: Timing, timestamp_ms: int | None) -> None:
         """Check a record that is delayed or has a message ID, which the cluster appends on the producer's behalf."""
@@ -534,11 +565,26 @@ class Producer(Generic[Value, Key]):
     async def flush(self) -> None:
         """Wait until every record sent so far has been acknowledged or has failed.
 
-        This method does not raise the errors of failed records. Their futures do, or else `close`.
+        Raises:
+            RecordsLost: Records whose results were never checked could not be written. Each is reported once. In a
+                handler, only that handler's records are reported. A transaction reports failures when it commits.
 
         Cancellation:
             The records are still sent.
         """
+        await self._drain()
+        if self._options.transactional_id is None:
+            handled = running_input()
+            if (lost := self._take_losses() if handled is None else handled.take_own_failure()) is not None:
+                raise lost
+
+    def _take_losses(self) -> RecordsLost | None:
+        lost = lost_records((batch, batch.lost_count) for batch in self._accumulator.failed)
+        self._accumulator.failed.clear()
+        return lost
+
+    async def _drain(self) -> None:
+        """Wait until every record sent so far has its outcome."""
         self._context.origin.check()
         await self._unrouted.wait_until_routed()
         self._accumulator.close_batches()
@@ -566,7 +612,7 @@ class Producer(Generic[Value, Key]):
         are_values = not headers and set(map(type, chunk)) == {bytes}
         values = Values(cast("list[bytes]", chunk)) if are_values else None
         accumulator = self._accumulator
-        position = begin
+        position, sent_count = begin, len(sent)
         try:
             while position < len(chunk):
                 key, value = key_and_value(chunk[position])
@@ -582,6 +628,10 @@ class Producer(Generic[Value, Key]):
                     position = append_each(accumulator, route, chunk, position, partition, headers, timestamp_ms, sent)
         except BufferFull:
             pass
+        finally:
+            if self._readers or handled_input() is not None:
+                for batch, index in sent.places(sent_count):
+                    self._note_output(batch, index)
         return position
 
     def _hold_chunk(
@@ -674,7 +724,9 @@ class Producer(Generic[Value, Key]):
         size_bytes = RECORD_OVERHEAD_BYTES + len(record.value or b"") + len(record.key or b"")
         if self._accumulator.buffered_size_bytes + size_bytes > self._buffer_size_bytes:
             self._refuse(size_bytes)  # an array has more bytes than items
-        return self._take(topic, *record) if self._is_known(topic) else self._unrouted.add(topic, record, size_bytes)
+        if self._is_known(topic):
+            return self._take(topic, *record)
+        return self._noted(self._unrouted.add(topic, record, size_bytes))
 
     def _metadata_changed(self) -> None:
         try:
@@ -718,11 +770,12 @@ class Producer(Generic[Value, Key]):
             queue.abandon(error)
 
     async def _finish(self, *, is_hurried: bool) -> None:
-        if not is_hurried:
-            await self.flush()
+        limit_ms = CANCELLED_FLUSH_MS_MAX if is_hurried else self._close_left_ms
+        if limit_ms is None or self._scope.is_closed:
+            await self._drain()
             return
-        flush = self._scope.spawn(self.flush(), name="flush")
-        await asyncio.wait([flush], timeout=CANCELLED_FLUSH_MS_MAX / 1000)
+        flush = self._scope.spawn(self._drain(), name="flush")
+        await asyncio.wait([flush], timeout=limit_ms / 1000)
 
     async def _stop(self, error: LogClusterError | None = None) -> None:
         """End everything; what has no outcome yet gets this one."""

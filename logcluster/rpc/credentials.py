@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import inspect
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -75,11 +76,16 @@ class Credentials(Protocol):
 class PasswordCredentials:
     """A user name and password. The password itself is never sent.
 
-    A password file may be updated before the cluster is, so the last password that worked is tried as well.
+    A password file or function may be updated before the cluster is, so the last password that worked is tried as well.
     """
 
     def __init__(
-        self, user: str, password: str = "", *, password_file: str | Path = "", is_optional: bool = False
+        self,
+        user: str,
+        password: str | Callable[[], str] = "",
+        *,
+        password_file: str | Path = "",
+        is_optional: bool = False,
     ) -> None:
         self.user = user
         self.is_optional = self.is_decided_by_first = is_optional
@@ -96,10 +102,7 @@ class PasswordCredentials:
     def proofs(self) -> Iterator[Proof]:
         from logcluster.core.rights import scram  # clients without a password do not wait for its library
 
-        password = self._password
-        if self._password_file:
-            password = _read_secret("password_file", self._password_file)
-        forms = scram.forms_of(password)
+        forms = scram.forms_of(self._current())
         if self._worked is None:  # a user that was made by Kafka's tools may have one form and one mechanism only
             tries = [(form, mechanism) for mechanism in scram.MECHANISMS for form in forms]
         else:
@@ -118,8 +121,21 @@ class PasswordCredentials:
 
     def http_authorization(self) -> str:
         """The value of an Authorization header. Unlike SCRAM, it reveals the password to the server."""
-        password = _read_secret("password_file", self._password_file) if self._password_file else self._password
-        return f"Basic {base64.b64encode(f'{self.user}:{password}'.encode()).decode()}"
+        return f"Basic {base64.b64encode(f'{self.user}:{self._current()}'.encode()).decode()}"
+
+    def _current(self) -> str:
+        if self._password_file:
+            return _read_secret("password_file", self._password_file)
+        if not callable(self._password):
+            return self._password
+        try:
+            password: object = self._password()
+        except Exception as error:
+            # Only its class, because the message may contain a secret.
+            raise errors.InvalidConfig(f"the password function raised {type(error).__name__}") from error
+        if not isinstance(password, str) or not password:
+            raise errors.InvalidConfig("the password function must return a non-empty string")
+        return password
 
     def _note(self, password: bytes, mechanism: str) -> None:
         self._worked = password, mechanism
@@ -220,7 +236,7 @@ class TokenProof:
 def credentials_of(
     *,
     user: str | None = None,
-    password: str | None = None,
+    password: str | Callable[[], str] | None = None,
     password_file: str | Path | None = None,
     token: str | None = None,
     token_file: str | Path | None = None,
@@ -247,6 +263,8 @@ def credentials_of(
         raise errors.InvalidConfig(f"user {user!r} requires exactly one of `password` and `password_file`")
     if not (password or password_file):
         raise errors.InvalidConfig(f"the password of {user!r} is empty")
+    if inspect.iscoroutinefunction(password):
+        raise errors.InvalidConfig("the password function cannot be `async def`", hint="return a cached password")
     # While the nodes get their secret, some do not know it yet, and take everybody.
     is_optional = user == NODE_USER
     return PasswordCredentials(user, password or "", password_file=password_file or "", is_optional=is_optional)

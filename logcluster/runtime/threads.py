@@ -34,16 +34,6 @@ def current_thread_id() -> int:
     return int(_original("get_ident")())
 
 
-def current_caller() -> object:
-    """Identifies the current thread or, under gevent, the current greenlet. Unlike an ID, it is never reused."""
-    return threading.current_thread()
-
-
-def is_thread_future(value: object) -> bool:
-    """Whether a value is a future for which a thread can wait."""
-    return isinstance(value, Future)
-
-
 def native_lock() -> _thread.LockType:
     """A lock that blocks the whole thread. Its holder must not switch greenlets."""
     lock: _thread.LockType = _original("allocate_lock")()

@@ -3,7 +3,7 @@
 # mypy: disable-error-code="overload-overlap"
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, Literal, Unpack, cast, overload
 
@@ -42,7 +42,7 @@ def connect(
     metadata_age_ms_max: int = 30_000,
     tls: Tls | bool | None = None,
     user: str | None = None,
-    password: str | None = None,
+    password: str | Callable[[], str] | None = None,
     password_file: str | Path | None = None,
     token: str | None = None,
     token_file: str | Path | None = None,
@@ -71,7 +71,8 @@ def connect(
             Host names are always verified. `False` disables TLS. By default, it is off unless a variable or the profile
             enables it; their files also apply with `True`.
         user: The user name, for a cluster that has users. Requires `password` or `password_file`.
-        password: The password. The client authenticates with SCRAM, so the password itself is never sent.
+        password: The password. The client authenticates with SCRAM, so the password itself is never sent. A
+            function is called for each new connection, on an event loop, so it should return quickly.
         password_file: A file whose first line is the password. It is read for each new connection, so the password can
             be rotated.
         token: An OIDC bearer token, instead of a user name and password.
@@ -132,15 +133,18 @@ class BlockingClient(BlockingContext, of=_Client):
 
     _target: _Client
 
-    def close(self) -> None:
+    def close(self, *, timeout_ms: int | None = None) -> None:
         """Flush and close all open producers, then disconnect. An open transaction is aborted.
 
         Does nothing if the client is already closed, or in a forked child process.
 
+        Args:
+            timeout_ms: How long to wait for the records of all producers; see `Producer.close`.
+
         Raises:
             RecordsLost: Records whose results were never checked could not be written.
         """
-        self._wait(self._target.close())
+        self._wait(self._target.close(timeout_ms=timeout_ms))
 
     @property
     def admin(self) -> BlockingAdmin:

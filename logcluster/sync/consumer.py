@@ -34,8 +34,7 @@ class BlockingConsumer(BlockingReader[Value_co, Key_co], of=_Consumer):
     def stop(self) -> None:
         """Stop delivering records. Iteration, `read` and `process` then end normally.
 
-        A group consumer waits for running handlers and commits the processed records. It first finishes the earlier
-        records of each partition, so that the commit has no gaps and no record is handled twice.
+        A group consumer waits for running handlers and commits the processed records, so that none is handled twice.
 
         This method can be called at any time, including from a signal handler. Calling it again has no effect.
         """
@@ -82,13 +81,6 @@ class BlockingConsumer(BlockingReader[Value_co, Key_co], of=_Consumer):
             No records are consumed, and iteration can continue.
         """
         return self._iterate(lambda: self._target.columns(max_records=max_records, max_wait_ms=max_wait_ms))
-
-    def mark_processed(self) -> None:
-        """Mark the current records as processed, because the thread that has read them leaves the consumer's block.
-
-        Used by the client itself; not for applications.
-        """
-        self._call(self._target.mark_processed)
 
     def read(self, max_records: int, *, timeout_ms: int | None = None) -> list[ConsumerRecord[Value_co, Key_co]]:
         """Read up to `max_records` records.

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from logcluster.client.group.consumer import GroupConsumer as _GroupConsumer
 from logcluster.client.group.failures import OnError
-from logcluster.client.records import Handler, Key_co, PartitionKey, Value_co
+from logcluster.client.records import ConsumerRecord, Handler, Key_co, PartitionKey, Value_co
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.sync.consumer import BlockingConsumer
@@ -23,9 +24,10 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
 
     It has all methods of `Consumer`, and reads the partitions that the group assigns to it.
 
-    A record counts as processed when the application requests the next one, or leaves the block without an exception.
-    Processed records are committed periodically, before a partition moves to another member, and on close. Every record
-    is therefore processed at least once. Read from one task at a time; for concurrency, use `process`.
+    A record counts as processed when the application requests the next one, its handler returns, or `commit` or `ack`
+    covers it. Leaving a loop or the block does not count. Processed records are committed periodically, before a
+    partition moves to another member, and on close, but only after the sends that the client made meanwhile are stored.
+    Read from one task at a time; for concurrency, use `process` or `manual_ack=True`.
     """
 
     _target: _GroupConsumer[Value_co, Key_co]
@@ -67,31 +69,41 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
         """Stop delivering records, as described for `Consumer.stop`. A handler's thread may call this too."""
         self._call(self._target.stop)
 
-    def close(self) -> None:
+    def close(self, *, timeout_ms: int | None = None) -> None:
         """Commit the processed records and leave the group. Does nothing if the consumer is already closed.
 
-        If `process` is running, it is stopped first. Handlers that take longer than 30 seconds are cancelled.
+        If `process` is running, it is stopped first.
+
+        Args:
+            timeout_ms: How long to wait for running handlers and for the sends of processed records, in milliseconds.
+                Handlers are then cancelled, and unfinished records are delivered again. By default, handlers have 30
+                seconds, and sends their `delivery_timeout_ms`.
+
+        Raises:
+            RecordsLost: A send has failed, so the record that was being processed is not committed.
 
         Ctrl-C:
             The member's session expires, and uncommitted records are delivered again.
         """
-        self._wait(self._target.close())
+        self._wait(self._target.close(timeout_ms=timeout_ms))
 
     def commit(
         self, offsets: Mapping[PartitionKey, int] | None = None, *, metadata: str = ""
     ) -> dict[TopicPartition, int]:
-        """Commit offsets and wait for the coordinator to confirm them.
+        """Wait for the sends that were made while the records were being processed, and then commit offsets.
 
         Args:
             offsets: The next offset to read, by partition. Defaults to the position after all delivered records,
-                including the current one. With concurrent handlers, and in `on_assigned` or `on_revoked`, it is the
-                first unfinished record.
+                including the current one. With concurrent handlers or `manual_ack`, and in `on_assigned` or
+                `on_revoked`, it is the first unfinished record.
             metadata: A string to store with each offset.
 
         Returns:
             The committed offsets, by partition.
 
         Raises:
+            RecordsLost: Such a send has failed, and its result was never checked. Nothing is committed. The next read
+                raises the error too, and the records are then delivered again.
             PartitionNotAssigned: A partition has moved to another member. The other offsets are committed.
             StaleMemberEpoch: A partition was reassigned during the commit. The other offsets are committed.
             UnknownMemberId: The consumer was evicted from the group. It rejoins automatically.
@@ -103,6 +115,21 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
         """
         return self._wait(self._target.commit(offsets, metadata=metadata))
 
+    def ack(self, record: ConsumerRecord[Any, Any]) -> None:
+        """Mark a record as processed, in a consumer with `manual_ack=True`. Any task or thread may call it.
+
+        Records can be acknowledged in any order. Each partition is committed up to its first unacknowledged record,
+        and is handed to another member only when all its delivered records are acknowledged. A second call, or one for
+        a partition that the consumer has lost, has no effect.
+
+        Args:
+            record: A record from this consumer.
+
+        Raises:
+            InvalidRequest: The consumer was created without `manual_ack=True`.
+        """
+        self._call(lambda: self._target.ack(record))
+
     def committed(self) -> dict[TopicPartition, int]:
         """Return the last known committed offset of each assigned partition, without contacting the cluster."""
         return self._call(self._target.committed)
@@ -110,8 +137,9 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
     def process(self, handler: Handler[Value_co, Key_co], *, concurrency: int = 1, on_error: OnError = "stop") -> None:
         """Call a handler for each record, concurrently, until the consumer stops.
 
-        Records with the same key are processed one at a time, in order. In each partition, the committed offset never
-        passes the first unfinished record. When this method ends, unfinished records are the next to be read.
+        Records with the same key are processed one at a time, in order, and a slow or failing key delays no other. A
+        record is finished when its handler has returned and its sends are stored. In each partition, the committed
+        offset never passes the first unfinished record, which is the next to be read when this method ends.
 
         Args:
             handler: A function that takes a `ConsumerRecord`. A coroutine function runs on the event loop, and a plain
@@ -122,6 +150,7 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
                 from 100 ms to 30 s, while records with the same key wait. `"dead-letter"` copies the record to the
                 group's dead-letter topic and continues. A function receives a `FailedRecord` and returns one of these
                 actions. A record that cannot be decoded fails with `UndecodableRecord`; `"retry"` then means `"stop"`.
+                A record whose send fails unchecked fails with `RecordsLost`.
 
         Raises:
             Exception: The handler's first exception, with a note that names the topic, partition and offset. That

@@ -34,13 +34,17 @@ class BlockingProducer(BlockingContext, Generic[Value, Key], of=_Producer):
 
     _target: _Producer[Value, Key]
 
-    def close(self) -> None:
+    def close(self, *, timeout_ms: int | None = None) -> None:
         """Flush and close the producer. Does nothing if it is already closed.
+
+        Args:
+            timeout_ms: How long to wait for acknowledgements, in milliseconds. The remaining records then fail, but may
+                have been written. By default, each has its `delivery_timeout_ms`.
 
         Raises:
             RecordsLost: Records whose results were never checked could not be written.
         """
-        self._wait(self._target.close())
+        self._wait(self._target.close(timeout_ms=timeout_ms))
 
     @property
     def buffered_size_bytes(self) -> int:
@@ -149,8 +153,8 @@ class BlockingProducer(BlockingContext, Generic[Value, Key], of=_Producer):
     ) -> BlockingFuture:
         """Add one record to the buffer and return immediately.
 
-        Checking the result is optional. If the record fails and its result was never checked, closing the producer
-        raises `RecordsLost`.
+        Checking the result is optional. If the record fails and its result was never checked, the next `flush` or
+        `close` raises `RecordsLost`, and the records that were being processed are not acknowledged.
 
         Args:
             topic: The topic name.
@@ -247,7 +251,9 @@ class BlockingProducer(BlockingContext, Generic[Value, Key], of=_Producer):
     def flush(self) -> None:
         """Wait until every record sent so far has been acknowledged or has failed.
 
-        This method does not raise the errors of failed records. Their futures do, or else `close`.
+        Raises:
+            RecordsLost: Records whose results were never checked could not be written. Each is reported once. In a
+                handler, only that handler's records are reported. A transaction reports failures when it commits.
 
         Ctrl-C:
             The records are still sent.

@@ -50,17 +50,23 @@ class BlockingQueue(BlockingDeliveries[Value_co, Key_co], of=_Queue):
         """
         self._call(self._target.stop)
 
-    def close(self) -> None:
+    def close(self, *, timeout_ms: int | None = None) -> None:
         """Wait for running handlers and pending settlements, then return unsettled records to the queue.
 
-        Returned records do not count as failed. Handlers that take longer than 30 seconds are cancelled. If a handler
-        calls this method, it returns immediately, and the queue closes when `process` ends. Calling it again has no
-        effect.
+        Returned records do not count as failed. If a handler calls this method, it returns immediately, and the queue
+        closes when `process` ends. Calling it again has no effect.
+
+        Args:
+            timeout_ms: How long to wait for handlers and settlements, in milliseconds. Handlers are then cancelled. By
+                default, they have 30 seconds, and settlements 10 more.
+
+        Raises:
+            RequestTimedOut: `timeout_ms` expired before some settlements were confirmed. The log names their records.
 
         Ctrl-C:
             Unsettled records return to the queue shortly afterwards.
         """
-        self._wait(self._target.close())
+        self._wait(self._target.close(timeout_ms=timeout_ms))
 
     @property
     def session_id(self) -> str:
@@ -125,6 +131,8 @@ class BlockingQueue(BlockingDeliveries[Value_co, Key_co], of=_Queue):
             deliveries: Deliveries from this queue. Omit those that were already failed or rejected.
 
         Raises:
+            RecordsLost: A send failed, and its result was never checked. The deliveries that were being processed when
+                it was made fail with this error, and the others are acknowledged.
             InvalidRecordState: Some deliveries were already settled with another outcome, or are no longer held by this
                 worker. The others are settled.
             LogClusterError: The broker did not confirm the outcome of some deliveries.
@@ -178,9 +186,9 @@ class BlockingQueue(BlockingDeliveries[Value_co, Key_co], of=_Queue):
     def process(self, handler: DeliveryHandler[Value_co, Key_co], *, concurrency: int = 1) -> None:
         """Call a handler for each delivery, concurrently, until `stop` or `close` is called.
 
-        A record is acknowledged when its handler returns. If the handler raises, the delivery fails according to the
-        group's policy, `failed_count` is incremented, and processing continues. An outcome that the handler sets
-        itself, such as `nack`, takes precedence.
+        A record is acknowledged when its handler has returned and its sends are stored. If the handler raises, or one
+        of its sends fails unchecked, the delivery fails according to the group's policy, `failed_count` is incremented,
+        and processing continues. An outcome that the handler sets itself, such as `nack`, takes precedence.
 
         A handler that exceeds `processing_timeout_ms` has failed. A coroutine is then cancelled; a thread counts
         against `concurrency` until it returns.
@@ -243,9 +251,10 @@ class BlockingDelivery(BlockingRecord[Value_co, Key_co], of=_Delivery):
         return self._target.priority
 
     def ack(self) -> None:
-        """Acknowledge the record. It is not delivered again.
+        """Acknowledge the record, once the sends that were made while it was being processed are stored.
 
         Raises:
+            RecordsLost: Such a send has failed, and its result was never checked. The delivery fails with this error.
             InvalidRecordState: The delivery was already settled with another outcome, or this worker no longer holds
                 the record. The record may be processed twice.
             LogClusterError: The broker did not confirm the outcome.

@@ -7,16 +7,15 @@ did not see because of Ctrl-C is delivered again.
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from itertools import groupby
-from types import TracebackType
 from typing import Any, Final, Generic
 
 from logcluster.client.consumer import Consumer
+from logcluster.client.fetching.loops import Loop, is_stepped_by_loop
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord, Key_co, Value_co
-from logcluster.runtime.threads import current_caller
-from logcluster.sync.blocking import BlockingContext, Result
+from logcluster.sync.blocking import BlockingContext, Item
 
 RECORDS_PER_CALL_MAX: Final = 5_000
 
@@ -25,26 +24,26 @@ class BlockingReader(BlockingContext, Generic[Value_co, Key_co]):
     """The iteration of a blocking consumer."""
 
     _target: Consumer[Any, Any]
-    _reader: object = None
-    """The thread that has received records last."""
-
-    def __exit__(
-        self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        try:
-            if error_type is None and self._reader is current_caller() and self._is_usable:
-                self._call(self._target.mark_processed)  # another thread may have failed, or still be working
-        finally:
-            super().__exit__(error_type, error, traceback)
-
-    def _wait(self, work: Coroutine[Any, Any, Result]) -> Result:
-        result = super()._wait(work)
-        if result is True or isinstance(result, list):  # a step of an iteration, or `read`
-            self._reader = current_caller()
-        return result
 
     def __iter__(self) -> Iterator[ConsumerRecord[Value_co, Key_co]]:
-        """Iterate over records until the consumer ends. A later loop neither skips nor repeats records."""
+        """Iterate over records until the consumer ends. A later loop skips no record."""
+        loop = Loop()
+        records = self._records(loop)
+        loop.watch(records)
+        return records
+
+    def _iterate(self, begin: Callable[[], AsyncIterator[Item]]) -> Iterator[Item]:
+        loop = Loop()
+        items = self._items(begin, loop)
+        loop.watch(items)
+        return items
+
+    def _items(self, begin: Callable[[], AsyncIterator[Item]], loop: Loop) -> Iterator[Item]:
+        loop.is_left = not is_stepped_by_loop()
+        yield from super()._iterate(lambda: self._target.iterate_for(loop, begin))
+
+    def _records(self, loop: Loop) -> Iterator[ConsumerRecord[Value_co, Key_co]]:
+        loop.is_left = not is_stepped_by_loop()
         target = self._target
         records: Iterator[ConsumerRecord[Value_co, Key_co]] = iter(())
         seen = 0
@@ -52,7 +51,7 @@ class BlockingReader(BlockingContext, Generic[Value_co, Key_co]):
         async def take() -> bool:
             # Noted here and not by whoever waits, whom Ctrl-C may keep from it.
             nonlocal records, seen
-            taken = await target.take_loop(RECORDS_PER_CALL_MAX)
+            taken = await target.take_loop(RECORDS_PER_CALL_MAX, loop)
             records, seen = taken or iter(()), 0
             return taken is not None
 

@@ -24,7 +24,7 @@ class JobResult:
     job: Delivery[Any, Any]
     """The delivery, with its `value`, `key`, `offset` and `delivery_count`. If it cannot be decoded, it has bytes."""
     error: BaseException | None = None
-    """What the function raised, or `UndecodableRecord`. `None` if it returned, even after `nack` or `reject`."""
+    """What the function raised, `UndecodableRecord` or `RecordsLost`. Otherwise `None`, even after `nack`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +146,8 @@ class JobRun:
         self._is_idle.clear()
         try:
             await self._runner(job)
+            if job._input is not None and (lost := await job._input.so_far().failure()) is not None:
+                raise lost
         except SystemExit as error:
             failure = JobExited(describe_error(error))
             self._note(job, failure)

@@ -196,15 +196,43 @@ def test_leaving_the_block_commits_no_records_that_another_task_has_not_finished
     play(script)
 
 
-@pytest.mark.parametrize("way", sorted(WAYS.keys() - {"awaited later"}))
-def test_leaving_the_block_commits_what_a_child_task_has_read_for_it(way):
+@pytest.mark.parametrize("afterwards", ["leaves", "loops again", "reads"])
+@pytest.mark.parametrize("ending", ["break", "exception"])
+@pytest.mark.parametrize("way", ["records", "batches"])
+def test_a_loop_that_is_left_commits_its_record_only_if_it_breaks_and_reads_on(way, ending, afterwards):
     async def script(client):
-        async def application():
-            async with client.consumer("t", group="g") as consumer:
-                await WAYS[way](consumer.read(2))
+        async with client.consumer("t", group="g") as consumer:
+            count = 0
+            with suppress(KeyError):
+                async for _ in consumer if way == "records" else consumer.batches(max_records=1):
+                    if (count := count + 1) == 3:
+                        if ending == "exception":
+                            raise KeyError
+                        break
+            await asyncio.sleep(5)
+            assert await committed_count(client) == 2
+            expected = 3 if ending == "break" and afterwards != "leaves" else 2
+            if afterwards != "leaves":
+                record = (await consumer.read(1))[0] if afterwards == "reads" else await anext(aiter(consumer))
+                assert record.offset == expected
+        assert await committed_count(client) == expected
 
-        await WAYS[way](application())
-        assert await committed_count(client) == 2
+    play(script)
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_committed_record_is_not_repeated_after_an_exception(in_transaction):
+    async def script(client):
+        async with client.consumer("t", group="g") as consumer, client.producer(transactional_id="x") as producer:
+            with suppress(KeyError):
+                async for _ in consumer:
+                    if in_transaction:
+                        async with producer.transaction(consumer):
+                            pass
+                    else:
+                        await consumer.commit()
+                    raise KeyError
+            assert [(await anext(aiter(consumer))).offset for _ in range(2)] == [1, 2]
 
     play(script)
 
@@ -321,7 +349,7 @@ def test_a_record_that_a_handler_seeks_back_to_is_handled_again():
         async with client.consumer("t", group="g") as consumer:
             asyncio.get_running_loop().call_later(20, consumer.stop)
             await consumer.process(handle)
-        assert handled == VALUES + VALUES[3:]
+        assert handled == VALUES[:4] + VALUES[3:]
         assert await committed_count(client) == 6
 
     play(script)

@@ -292,7 +292,7 @@ async def _copy(
             _write(b"".join([format_record(record) for record in records]))
             count += len(records)
             if selector is not None and selector.is_finished:
-                return
+                consumer.stop()  # the loop's last request acknowledges the printed records
         elif is_closed_pipe(sys.stdout):
             return
         if batch:

@@ -25,6 +25,7 @@ from logcluster.cli.data.input_records import InputRecord, JsonLinesReader, Json
 from logcluster.cli.data.lines import LINE_BYTES_MAX, read_lines, size_bytes_of
 from logcluster.cli.file_text import CarriageReturns, InputRefused, Say
 from logcluster.cli.output import ProgressLine, note, print_json, progress
+from logcluster.client.records import RecordsLost
 from logcluster.model.errors import BufferFull, LogClusterError, RequestTimedOut
 from logcluster.runtime.clock import SystemClock, perf_counter_ns
 
@@ -151,7 +152,8 @@ async def produce(settings: Settings, options: ProduceOptions) -> None:
                 except OSError as error:
                     name = options.path or "standard input"
                     tally.refusal = InputRefused(f"cannot read {name}: {error.strerror or error}")
-                await producer.flush()
+                with suppress(RecordsLost):  # the tally reports each failure with its line
+                    await producer.flush()
                 tally.collect()
                 bar.update(tally.acked, total=tally.sent)
     _report(settings, options, tally, seconds=(perf_counter_ns() - started_ns) / 1e9)

@@ -107,7 +107,7 @@ class MemberFacts:
     protocol_assignment: bytes = b""
     """The assignment of a classic member, if it is not a consumer assignment."""
     process: str = ""
-    """The process of a member that uses the Go, TypeScript or Java library, as `HOST:PID`."""
+    """The process of the member, as `HOST:PID`. Empty for a Kafka client."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,7 +3,8 @@
 Pure. Positions, commits and redeliveries all derive from this state. Records are delivered in one of two ways:
 
 - **Sequentially**, by a loop or as a list. A request for more records marks all earlier ones as processed.
-- **Singly**, to concurrent handlers. Each record is processed or released individually, in any order.
+- **Singly**, to concurrent handlers or for manual acknowledgement. Each record is processed or released individually,
+  in any order.
 
 A record counts as delivered as soon as it leaves the buffer, so no commit can pass it while a `read` is still
 collecting. Invariant: every record below the commit limit of a partition has been processed.
@@ -16,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, islice
-from typing import Final
+from typing import Final, Protocol
 
 from logcluster.client.fetching.ready_batch import ReadyBatch
 from logcluster.client.fetching.subscription import PartitionState
@@ -25,11 +26,20 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.model.ids import TopicPartition
 from logcluster.model.transactions import Outcome
 
-Item = tuple[PartitionState, ConsumerRecord]
 Firsts = dict[int, int]
 """Of one partition the first record that is not processed, by the partition's `moves` when it was delivered."""
 Taken = dict[PartitionState, Firsts]
 _NOTHING: Final[Mapping[PartitionState, int]] = {}
+
+
+class Manual(Protocol):
+    """Takes over the records that are delivered sequentially, which the application then acknowledges singly."""
+
+    def delivered(self, state: PartitionState, offsets: Sequence[int]) -> None: ...
+
+    def unseen(self, state: PartitionState, first_offset: int) -> None: ...
+
+    def forget(self, state: PartitionState) -> None: ...
 
 
 class Deliveries:
@@ -48,6 +58,8 @@ class Deliveries:
         lost: lost partitions whose records might be part of the next transactional commit.
         lost_count: how often a partition was lost that had sequentially delivered, unprocessed records.
         pending_take_back: the argument of `take_back_unless_retried`, until that is decided.
+        first_open: in each partition, the first record that was delivered sequentially since this was last cleared.
+        on_arrived: called when the application receives records sequentially.
         on_processed: called when the application has processed records.
     """
 
@@ -55,7 +67,10 @@ class Deliveries:
         self.records_left = records_left
         self.since_ms: int | None = None
         self.on_processed: Callable[[], None] = lambda: None
+        self.on_arrived: Callable[[], None] = lambda: None
         self.singly = SingleDeliveries(self._note_progress)
+        self.manual: Manual | None = None
+        self.first_open: dict[PartitionState, int] = {}
         self._batch = ReadyBatch()
         self._state: PartitionState | None = None
         """The batch's partition, until its position is behind the batch."""
@@ -104,6 +119,8 @@ class Deliveries:
         if state.position is not None:
             # Lower than before after a `seek` back, or when the end of the log was cut.
             self._returns[state] = min(state.position, self._returns.get(state, state.position))
+            if state in self.first_open:
+                self.first_open[state] = min(state.position, self.first_open[state])
         if self.records_left is not None:
             if len(columns) > self.records_left:
                 columns = columns.part(0, self.records_left)
@@ -130,13 +147,21 @@ class Deliveries:
         offsets = self._batch.offsets
         if count:
             self._last_offsets[state] = offsets[count - 1]
-            if count > self._known_count:
+            if count > self._known_count and self.manual is not None:
+                self._hand_over(state, count)
+            elif count > self._known_count:
                 self._unprocessed = {state: {state.moves: self._last_offsets[state]}}
+                self.first_open.setdefault(state, offsets[self._known_count])
         if count < len(offsets):
             state.delivered(offsets[count])
         else:
             state.delivered(self._next_offset)
             self._state = None
+
+    def _hand_over(self, state: PartitionState, count: int) -> None:
+        known_count, self._known_count = self._known_count, count
+        if self.manual is not None:
+            self.manual.delivered(state, self._batch.offsets[known_count:count])
 
     def discard(self, state: PartitionState) -> None:
         """Forget what was fetched of a partition and not delivered."""
@@ -149,10 +174,9 @@ class Deliveries:
         state.forget_fetched()
 
     def end(self, state: PartitionState) -> None:
-        """Deliver nothing more of a partition; handlers finish what they have begun of it."""
+        """Deliver nothing more of a partition."""
         self.discard(state)
         state.is_paused = True
-        self.singly.finish(state)
 
     def remove(self, state: PartitionState) -> None:
         """The partition is not this consumer's any more: what the application has of it concerns no commit."""
@@ -166,6 +190,10 @@ class Deliveries:
         self._sources.pop((state.topic, state.partition), None)
         self._confirmed.pop(state, None)
         self._committed.pop(state, None)
+        self.first_open.pop(state, None)
+        self.singly.forget(state)
+        if self.manual is not None:
+            self.manual.forget(state)
 
     def _free(self, count: int) -> None:
         """So many records were not delivered after all."""
@@ -177,6 +205,7 @@ class Deliveries:
     def loop(self, count_max: int, now_ms: int) -> Iterator[ConsumerRecord]:
         """Deliver one by one; whoever asks for the next record has processed the one before."""
         self.since_ms = now_ms
+        self.on_arrived()
         return islice(self._batch.records(), count_max)
 
     def loop_elsewhere(self, count_max: int, now_ms: int) -> Iterator[ConsumerRecord]:
@@ -195,7 +224,7 @@ class Deliveries:
         state, begun = self._elsewhere
         if state is not None and begun + count < self._batch.delivered_count:
             self._free(1)
-            self._go_back(state, self._batch.offsets[begun + count])
+            self._unsee(state, self._batch.offsets[begun + count])
 
     def take(self, count_max: int | None, taken: Taken | None = None) -> list[ConsumerRecord]:
         """Take records of one partition to deliver them in a row; none if none are ready.
@@ -222,20 +251,31 @@ class Deliveries:
 
     def _took(self, state: PartitionState, first_offset: int) -> None:
         """Records from there on are to be delivered in a row."""
-        self._known_count = self._batch.delivered_count
-        self._unprocessed.setdefault(state, {}).setdefault(state.moves, first_offset)
+        self._hand_over(state, self._batch.delivered_count)
+        if self.manual is None:
+            self._unprocessed.setdefault(state, {}).setdefault(state.moves, first_offset)
+            self.first_open.setdefault(state, first_offset)
         self._sources[state.topic, state.partition] = state
 
-    def take_singly(self, count_max: int) -> list[Item]:
-        """Take records of one partition to deliver each by itself; none if none are ready."""
+    def take_singly(
+        self, count_max: int, skipped: Callable[[PartitionState], Callable[[int], bool] | None] = lambda _: None
+    ) -> tuple[PartitionState, list[ConsumerRecord]] | None:
+        """Take records of one partition to deliver each by itself; None if none are ready.
+
+        Args:
+            skipped: returns a test for the offsets of a partition that count as processed without a delivery.
+        """
         state = self._state
-        if state is None:
-            return []
-        items = [(state, record) for record in islice(self._batch.records(), count_max)]
+        if state is None or not self.has_ready:
+            return None
+        records = list(islice(self._batch.records(), count_max))
         self._known_count = self._batch.delivered_count
-        for _, record in items:
+        if (is_skipped := skipped(state)) is not None:
+            count, records = len(records), [record for record in records if not is_skipped(record.offset)]
+            self._free(count - len(records))
+        for record in records:
             self.singly.delivered(state, record.offset)
-        return items
+        return state, records
 
     def arrived(self, now_ms: int, records: Sequence[ConsumerRecord] | RecordColumns = ()) -> None:
         """What was taken in a row is with the application now.
@@ -245,6 +285,7 @@ class Deliveries:
         """
         self.since_ms = now_ms
         self._current = records
+        self.on_arrived()
 
     def processed(self) -> None:
         """The application asks for more: what was delivered in a row is processed."""
@@ -282,7 +323,7 @@ class Deliveries:
         self._free(count)
         for state, firsts in unprocessed.items():
             if state.moves in firsts and state.position is not None:  # else the user has gone elsewhere meanwhile
-                self._go_back(state, firsts[state.moves])
+                self._unsee(state, firsts[state.moves])
 
     def give_back(self, records: Sequence[ConsumerRecord] | RecordColumns) -> None:
         """Nobody has looked at these, the last that were taken of a partition: they come again."""
@@ -297,28 +338,45 @@ class Deliveries:
             return  # a seek is under way, or an aborted transaction has taken back more than that
         if self._unprocessed.get(state, {}).get(state.moves, -1) >= offset:
             del self._unprocessed[state]
-        self._go_back(state, offset)
+        self._unsee(state, offset)
+
+    def _unsee(self, state: PartitionState, offset: int) -> None:
+        self.go_back(state, offset)
+        if self.manual is not None:
+            self.manual.unseen(state, offset)
+
+    def repeat_current(self) -> None:
+        """The application has not finished the records that it received last: they come again."""
+        self.settle()
+        count, unprocessed, self._unprocessed = len(self.current), self._unprocessed, {}
+        for state, firsts in unprocessed.items():
+            if state.moves in firsts and state.position is not None:  # else a seek has left them behind
+                first = max(firsts[state.moves], self.first_open.get(state, 0))  # which a commit advances
+                if first < state.position:
+                    self._free(min(count, state.position - first))
+                    self.go_back(state, first)
 
     def release_all(self) -> None:
         """No handler runs any more: what was delivered singly and is not processed comes again."""
         count, firsts = self.singly.clear()
         self._free(count)
         for state, offset in firsts.items():
-            self._go_back(state, offset)  # even after a seek, which another handler may have made
+            self.go_back(state, offset)  # even after a seek, which another handler may have made
         self.on_processed()
 
-    def _go_back(self, state: PartitionState, offset: int) -> None:
+    def go_back(self, state: PartitionState, offset: int) -> None:
         """Never moves forward: a seek or an aborted transaction may have gone back further."""
         self.discard(state)
         state.go_back(offset if state.position is None else min(offset, state.position))
 
     # What is processed.
 
-    @property
-    def has_unprocessed(self) -> bool:
-        """Whether the application holds records that were delivered sequentially."""
+    def open_records(self) -> dict[PartitionState, int]:
+        """`first_open`, without the partitions in which nothing was delivered from there on."""
         self.settle()
-        return bool(self._unprocessed)
+        return {
+            state: first for state, first in self.first_open.items() if state.position is None or first < state.position
+        }
 
     def first_unprocessed(self, state: PartitionState) -> int | None:
         """The first record of a partition that was delivered and is not processed; None: all are."""
@@ -343,18 +401,18 @@ class Deliveries:
         confirmed, moves = self._confirmed.get(state, (0, -1))
         return limit if limit is None or moves != state.moves else max(limit, confirmed)
 
-    def seen_offset(self, state: PartitionState, *, includes_handled: bool = False) -> int | None:
+    def seen_offset(self, state: PartitionState, *, handled: int | None = None) -> int | None:
         """The position, without the records that wait for a handler or that a `read` is still collecting.
 
         Args:
-            includes_handled: the record that the only handler is working on counts.
+            handled: the offset of the record that the only handler is working on, which counts.
         """
         self.settle()
         first = self.first_unprocessed(state) if self.since_ms is None else self.singly.first_unprocessed(state)
         # ablation commit-stops-at-unseen-records: True
         if first is None or state.position is None:
             return state.position
-        return min(state.position, first + (includes_handled and self.singly.is_last_started(state, first)))
+        return min(state.position, first + (first == handled))
 
     def confirm(self, state: PartitionState, offset: int) -> None:
         """The application says itself that everything below `offset` is processed."""
@@ -376,9 +434,8 @@ class Deliveries:
         if not (is_automatic and self.is_transactional):  # it may have been under way when the transaction began
             self._returns[state] = offset
 
-    def to_commit(self, state: PartitionState) -> int | None:
-        """What to commit of a partition; None: nothing that is not committed already."""
-        limit = self.commit_limit(state)
+    def to_commit(self, state: PartitionState, limit: int | None) -> int | None:
+        """What to commit of a partition that is processed below `limit`; None: nothing new."""
         committed = self._committed.get(state)
         if limit is None or limit == committed:
             return None
@@ -488,9 +545,6 @@ class Deliveries:
 class SingleDeliveries:
     """The records that are processed individually, in any order.
 
-    When a partition is revoked or the consumer stops, processing continues up to the last record that was started, so
-    that no record is processed twice. Later records are released and delivered again elsewhere.
-
     Args:
         on_processed: called whenever a record is processed or released.
     """
@@ -500,20 +554,11 @@ class SingleDeliveries:
         self._unprocessed: dict[PartitionState, dict[int, int]] = {}
         """The number of open deliveries by offset. A seek backward can deliver a record that is still open."""
         self._released: dict[PartitionState, set[int]] = {}
-        self._last_started: dict[PartitionState, int] = {}
-        self._finishing: set[PartitionState] = set()
 
     def delivered(self, state: PartitionState, offset: int) -> None:
         """A record is on its way to a handler."""
         offsets = self._unprocessed.setdefault(state, {})
         offsets[offset] = offsets.get(offset, 0) + 1
-
-    def begin(self, state: PartitionState, offset: int) -> bool:
-        """A handler is about to have a record; False: it was released."""
-        if offset not in self._unprocessed.get(state, ()):
-            return False
-        self._last_started[state] = max(offset, self._last_started.get(state, -1))
-        return True
 
     def processed(self, state: PartitionState, offset: int) -> None:
         """A record is processed."""
@@ -535,21 +580,13 @@ class SingleDeliveries:
             self._unprocessed.pop(state, None)
         return count > 0
 
-    def finish(self, state: PartitionState) -> None:
-        """Process what was begun of a partition, and what lies before it, and no more."""
-        self._finishing.add(state)
-        begun = self._last_started.get(state, -1)
-        for offset, count in list(self._unprocessed.get(state, {}).items()):
-            for _ in range(count if offset > begun else 0):
-                self.released(state, offset)
+    def forget(self, state: PartitionState) -> None:
+        self._unprocessed.pop(state, None)
+        self._released.pop(state, None)
 
-    def is_last_started(self, state: PartitionState, offset: int) -> bool:
-        """Whether this is the latest record of a partition that a handler has received, and it is still open."""
-        return self._last_started.get(state) == offset and offset in self._unprocessed.get(state, ())
-
-    def is_finishing(self, state: PartitionState) -> bool:
-        """Is a record that fails not to be tried again?"""
-        return state in self._finishing
+    def unprocessed(self, state: PartitionState) -> Iterator[int]:
+        """The offsets of a partition that are not processed, or were released."""
+        return chain(self._unprocessed.get(state, ()), self._released.get(state, ()))
 
     def is_busy(self, state: PartitionState) -> bool:
         """Are there records of a partition that handlers have, or will have?"""
@@ -558,7 +595,7 @@ class SingleDeliveries:
     def first_unprocessed(self, state: PartitionState) -> int | None:
         """The first record of a partition that is not processed, or was released; None: all are processed."""
         # Not simply the first that was delivered: after a `seek` offsets begin again further down.
-        return min(chain(self._unprocessed.get(state, ()), self._released.get(state, ())), default=None)
+        return min(self.unprocessed(state), default=None)
 
     def clear(self) -> tuple[int, dict[PartitionState, int]]:
         """Forget everything; returns how many records were not processed, and the first of each partition."""
@@ -568,5 +605,5 @@ class SingleDeliveries:
             count += len(offsets)
             first = min(offsets)
             firsts[state] = min(first, firsts.get(state, first))
-        self._unprocessed, self._released, self._last_started, self._finishing = {}, {}, {}, set()
+        self._unprocessed, self._released = {}, {}
         return count, firsts

@@ -40,6 +40,14 @@ class PartitionSource(ABC):
         """How long others need to run when the application has kept the event loop."""
         return 0
 
+    @property
+    def has_failure(self) -> bool:
+        """Whether `raise_failure` would raise."""
+        return False
+
+    def raise_failure(self) -> None:  # noqa: B027 - a default
+        """Raise the failure of an output, once, and deliver its input again."""
+
     async def stopped(self) -> None:  # noqa: B027 - a default
         """The consumer was stopped, and the application has come back."""
 

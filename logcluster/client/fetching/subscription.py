@@ -40,6 +40,7 @@ class PartitionState:
         "high_watermark",
         "is_bound",
         "is_fetching",
+        "is_full",
         "is_paused",
         "last_epoch",
         "leader_only_until_ms",
@@ -80,6 +81,8 @@ class PartitionState:
         """How often the position was set otherwise than by reading."""
         self.is_fetching = False
         self.is_paused = False
+        self.is_full = False
+        """Too many of its records are waiting for handlers."""
         self.buffered_size_bytes = 0
         self.attempts = 0
         self.not_before_ms = 0
@@ -170,7 +173,7 @@ class PartitionState:
         return (
             self.position is not None
             and not self.is_fetching
-            and not self.is_paused
+            and not (self.is_paused or self.is_full)
             and now_ms >= self.not_before_ms
             and self.buffered_size_bytes < buffered_size_bytes_max
             and (self.end_offset is None or self.fetch_offset < self.end_offset)

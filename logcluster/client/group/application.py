@@ -24,17 +24,18 @@ LOOP_SHARE_MS_MAX: Final = 100
 class _Handling:
     """The block of one handler call. Not a generator, because `contextmanager` fails on immutable exceptions."""
 
-    __slots__ = ("_since_ms",)
+    __slots__ = ("_application",)
 
-    def __init__(self, since_ms: dict[object, int], now_ms: int) -> None:
-        self._since_ms = since_ms
-        since_ms[self] = now_ms
+    def __init__(self, application: Application) -> None:
+        self._application = application
+        application._handling_since_ms[self] = application._clock.monotonic_ms()
 
     def __enter__(self) -> None:
         pass
 
     def __exit__(self, *_: object) -> None:
-        del self._since_ms[self]
+        application = self._application
+        application.finished(application._clock.monotonic_ms() - application._handling_since_ms.pop(self))
 
 
 class Application:
@@ -43,16 +44,26 @@ class Application:
     Args:
         stuck_after_ms: the processing time after which a warning is logged.
         limit_ms: the processing time after which the member leaves the group; None for no limit.
+        on_slowest: called with the duration of finished work that took longer than any before.
     """
 
     def __init__(
-        self, clock: Clock, deliveries: Deliveries, *, group: str, stuck_after_ms: int, limit_ms: int | None
+        self,
+        clock: Clock,
+        deliveries: Deliveries,
+        *,
+        group: str,
+        stuck_after_ms: int,
+        limit_ms: int | None,
+        on_slowest: Callable[[int], None],
     ) -> None:
         self._clock = clock
         self._deliveries = deliveries
         self._group = group
         self._stuck_after_ms = stuck_after_ms
         self._limit_ms = limit_ms
+        self._on_slowest = on_slowest
+        self._slowest_ms = 0
         self._handling_since_ms: dict[object, int] = {}
         self._loop_ran_ms = clock.monotonic_ms()
         self._progress = (0, 0, 0)
@@ -60,7 +71,23 @@ class Application:
 
     def handling(self) -> _Handling:
         """A handler has a record until the block is left."""
-        return _Handling(self._handling_since_ms, self._clock.monotonic_ms())
+        return _Handling(self)
+
+    def came_back(self) -> None:
+        """The application is about to finish the records of its loop or `read`."""
+        if (since_ms := self._deliveries.since_ms) is not None:
+            self.finished(self._clock.monotonic_ms() - self._record_since_ms(since_ms))
+
+    def finished(self, duration_ms: int) -> None:
+        """Work has ended that a handover would have had to wait for."""
+        if duration_ms > self._slowest_ms:
+            self._slowest_ms = duration_ms
+            self._on_slowest(duration_ms)
+
+    @property
+    def is_working(self) -> bool:
+        """Whether a handler is running, or the application has not come back from its records."""
+        return bool(self._handling_since_ms) or self._deliveries.since_ms is not None
 
     @property
     def away_ms(self) -> int:

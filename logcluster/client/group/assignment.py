@@ -22,18 +22,22 @@ from logcluster.client.fetching.fetcher import OUT_OF_RANGE_HINT, Fetcher
 from logcluster.client.fetching.partition_source import PartitionSource
 from logcluster.client.fetching.stalls import ACCESS_ERRORS, Stalls
 from logcluster.client.fetching.subscription import PartitionState, Subscription
-from logcluster.client.group.application import Application
+from logcluster.client.group.application import LOOK_MS, Application
 from logcluster.client.group.background_heartbeat import BackgroundHeartbeat
 from logcluster.client.group.commits import COMMIT_TIMEOUT_MS, Commits, Position
 from logcluster.client.group.coordinator import CoordinatorCalls
+from logcluster.client.group.finished import Finished, from_metadata, to_metadata
 from logcluster.client.group.member import Member
 from logcluster.client.group.membership import AssignedPartition, Membership
 from logcluster.client.group.options import GroupOptions, Hook
+from logcluster.client.group.output_gate import OutputGate
+from logcluster.client.group.processing import Processing
 from logcluster.client.group.revocations import read_refusal
-from logcluster.client.records import normalize_point
+from logcluster.client.records import RecordsLost, normalize_point
 from logcluster.model.errors import (
     FencedMemberEpoch,
     LogClusterError,
+    PartitionNotAssigned,
     RequestTimedOut,
     StaleMemberEpoch,
     TopicAuthorizationFailed,
@@ -52,6 +56,8 @@ logger = logging.getLogger("logcluster.client")
 UNSTABLE_PAUSE_MS: Final = 100
 """Between two questions whether a transaction has ended."""
 START_WAIT_MS: Final = 1_000
+GRACE_MS_MAX: Final = 5_000
+"""A handover waits this long, and a quarter of the rebalance timeout at most, for gaps to fill and for outputs."""
 is_in_hook: Final = ContextVar("logcluster_hook", default=False)
 """True in `on_assigned` and `on_revoked`, and in the tasks that they start."""
 
@@ -59,12 +65,10 @@ is_in_hook: Final = ContextVar("logcluster_hook", default=False)
 class Assignment(PartitionSource):
     """The assignment of one member while its consumer is open. It is the `Reader` of the membership.
 
-    Args:
-        on_failed: called with the error when the membership fails permanently.
-
     Attributes:
         partitions: the partitions that are being read.
         unstable: assigned partitions that are not read yet, because their offsets are pending or not stored yet.
+        processing: the running call of `process`.
         ends: the offset at which to stop in each partition, or None to read forever. Other partitions are not read.
     """
 
@@ -76,7 +80,6 @@ class Assignment(PartitionSource):
         subscription: Subscription,
         deliveries: Deliveries,
         scope: TaskScope,
-        on_failed: Callable[[LogClusterError], None],
     ) -> None:
         self.partitions: dict[AssignedPartition, PartitionState] = {}
         self.calls = CoordinatorCalls(context, needs=AclOperation.READ)
@@ -89,14 +92,23 @@ class Assignment(PartitionSource):
             group=options.member.group,
             stuck_after_ms=options.stuck_after_ms,
             limit_ms=options.processing_timeout_ms,
+            on_slowest=self.member.note_slowest,
         )
+        self.gate = OutputGate(
+            context.outputs,
+            deliveries,
+            commits_automatically=options.auto_commit_interval_ms is not None,
+            on_failed=self._output_failed,
+        )
+        self.processing: Processing | None = None
+        self._finished: dict[PartitionState, tuple[int, Finished]] = {}
+        """What `process` has finished beyond the commit limit, with the partition's `moves` when that was noted."""
         self._options = options
         self._context = context
         self._metadata = context.metadata
         self._clock = context.clock
         self._subscription = subscription
         self._deliveries = deliveries
-        self._on_failed = on_failed
         self._fetcher: Fetcher | None = None
         self._background_loop: BackgroundLoop | None = None
         self._has_progress = asyncio.Event()
@@ -212,16 +224,57 @@ class Assignment(PartitionSource):
     def turn_ms(self) -> int:
         return self.application.turn_ms
 
+    @property
+    def has_failure(self) -> bool:
+        return self.gate.has_failure
+
+    def raise_failure(self) -> None:
+        if (lost := self.gate.take_failure()) is not None:
+            raise lost
+
+    def _output_failed(self, lost: RecordsLost) -> None:
+        if self.processing is not None:
+            self.processing.fail(lost)
+        elif self._fetcher is not None:
+            self._fetcher.tell()
+
+    @property
+    def grace_ms(self) -> int:
+        return min(self.membership.rebalance_timeout_ms // 4, GRACE_MS_MAX)
+
+    def finished(self, state: PartitionState) -> Finished | None:
+        """The records from the commit limit on that `process` need not handle again."""
+        moves, finished = self._finished.get(state, (-1, None))
+        return finished if moves == state.moves else None
+
+    def note_finished(self, state: PartitionState, processing: Processing) -> None:
+        """No handler of the partition runs any more: keep what they have finished for the last commit."""
+        start, position = self._deliveries.commit_limit(state), state.position
+        if start is None or position is None or self.gate.holds(state):
+            return
+        end, gaps = min(processing.last_started(state) + 1, position), set(self._deliveries.singly.unprocessed(state))
+        if (earlier := self.finished(state)) is not None and earlier.start <= position:
+            end = max(end, earlier.end)
+            gaps.update(gap for gap in earlier.gaps if gap >= position)
+        self._finished[state] = state.moves, Finished(start, end, frozenset(gaps))
+
     async def stopped(self) -> None:
         """Commit what is processed."""
         await self.commit_by_itself()
 
-    async def leave(self) -> None:
-        """Commit what is processed, hand everything over, and leave the group."""
+    async def leave(self, *, outputs_ms: int | None) -> None:
+        """Commit what is processed, hand everything over, and leave the group.
+
+        Args:
+            outputs_ms: how long to wait for the outputs of processed records; None: until they have ended.
+        """
         try:
             for state in self.partitions.values():
                 state.is_paused = True
-            await self.commit_by_itself()
+            with suppress(TimeoutError):
+                async with time_limit(outputs_ms):
+                    await self.gate.wait()
+            await self.commit_by_itself(is_last=True)
             await _call(self._options.on_revoked, self._names(self.partitions))
             await self.member.leave()
         finally:
@@ -285,6 +338,8 @@ class Assignment(PartitionSource):
                 state.move(place.offset)
                 state.last_epoch = place.leader_epoch
                 self._deliveries.note_committed(state, place.offset)
+                if (finished := from_metadata(place.metadata, place.offset, self._log_id(state))) is not None:
+                    self._finished[state] = state.moves, finished
             self.partitions[item] = state
         await _call(self._options.on_assigned, self._names(places))
         if self._fetcher is not None:
@@ -335,11 +390,19 @@ class Assignment(PartitionSource):
         states = [self.partitions[item] for item in partitions if item in self.partitions]
         for state in states:
             self._deliveries.end(state)
+            if self.processing is not None:
+                self.processing.end(state, fill_ms=self.grace_ms)
         while any(self._deliveries.is_busy(state) for state in states):
             self._has_progress.clear()
             await self._has_progress.wait()
         if self._options.auto_commit_interval_ms is not None:
-            await self._commit_processed(partitions)
+            with suppress(TimeoutError):
+                async with time_limit(self.grace_ms):
+                    await self.gate.wait(states)
+            for state in states:
+                if self.processing is not None:
+                    self.note_finished(state, self.processing)
+            await self._commit_processed(partitions, is_last=True)
         await _call(self._options.on_revoked, self._names(partitions))
         self._drop(partitions)
         reported = {state.topic: state.raised_error for state in states if state.raised_error is not None}
@@ -350,6 +413,10 @@ class Assignment(PartitionSource):
                 self._fetcher.spawn(self._check_right(item), name="right")
             elif is_withdrawn and reported.get(topic) is TopicAuthorizationFailed:
                 self._log_withdrawal(topic, TopicAuthorizationFailed)
+
+    async def wait_until_idle(self) -> None:
+        while self.application.is_working:
+            await self._clock.sleep_ms(LOOK_MS)
 
     async def _check_right(self, item: AssignedPartition) -> None:
         refusal = await read_refusal(item, context=self._context)
@@ -388,12 +455,16 @@ class Assignment(PartitionSource):
         """The consumer can be no member: whoever reads meets this error."""
         if self._fetcher is not None:
             self._fetcher.end(error)
-        self._on_failed(error)
+        if self.processing is not None:
+            self.processing.fail(error)
 
     def _drop(self, partitions: Collection[AssignedPartition]) -> None:
         for item in partitions:
             state = self.partitions.pop(item, None)
             if state is not None:
+                if self.processing is not None:
+                    self.processing.forget(state)
+                self._finished.pop(state, None)
                 self._deliveries.remove(state)
                 self._subscription.remove(state.name)
 
@@ -403,19 +474,26 @@ class Assignment(PartitionSource):
     # -- commits -----------------------------------------------------------------------------------------------------
 
     async def commit(self, offsets: Mapping[PartitionState, int], *, metadata: str) -> None:
-        """Commit what the application names.
+        """Commit what the application names, when the outputs are stored.
 
         Raises:
+            RecordsLost: an output has failed.
             LogClusterError: the first refusal, while the other partitions are committed; or the outcome is unknown.
         """
+        await self.gate.confirm()
+        self.gate.committed(offsets)
         for state in self.partitions.values():
             if state in offsets:
                 self._deliveries.confirm(state, offsets[state])
-        wanted = {item: (state, offsets[state]) for item, state in self.partitions.items() if state in offsets}
+        wanted = {
+            item: (state, offsets[state], metadata) for item, state in self.partitions.items() if state in offsets
+        }
         try:
-            refused = await self._commit(wanted, timeout_ms=None, metadata=metadata)
+            refused = await self._commit(wanted, timeout_ms=None)
             if refused:
                 raise next(iter(refused.values()))
+            if len(wanted) < len(offsets):
+                raise PartitionNotAssigned("a partition moved to another member while the commit was waiting for sends")
         except (UnknownMemberId, FencedMemberEpoch, StaleMemberEpoch) as error:
             # The default hints are steps of the protocol, which this client takes by itself.
             hint = "keep reading: the consumer rejoins automatically, and uncommitted records are delivered again"
@@ -448,25 +526,44 @@ class Assignment(PartitionSource):
 
     async def _commit(
         self,
-        wanted: Mapping[AssignedPartition, tuple[PartitionState, int]],
+        wanted: Mapping[AssignedPartition, tuple[PartitionState, int, str]],
         *,
         timeout_ms: int | None,
-        metadata: str = "",
         is_automatic: bool = False,
     ) -> dict[AssignedPartition, LogClusterError]:
         refused = await self.commits.commit(
-            {item: Position(offset, state.epoch_before(offset), metadata) for item, (state, offset) in wanted.items()},
+            {
+                item: Position(offset, state.epoch_before(offset), metadata)
+                for item, (state, offset, metadata) in wanted.items()
+            },
             timeout_ms=timeout_ms,
         )
-        for item, (state, offset) in wanted.items():
+        for item, (state, offset, _) in wanted.items():
             if item not in refused and self.partitions.get(item) is state:
                 self._deliveries.note_committed(state, offset, is_automatic=is_automatic)
         return refused
 
-    async def _commit_processed(self, partitions: Iterable[AssignedPartition]) -> None:
-        """Commit what is processed and not committed yet, unless transactions commit it."""
+    async def _commit_processed(self, partitions: Collection[AssignedPartition], *, is_last: bool = False) -> None:
+        """Commit what is processed and not committed yet, unless transactions commit it.
+
+        Args:
+            is_last: another member continues from these commits, and needs the list of finished records.
+        """
+
+        def offset_of(state: PartitionState) -> int | None:
+            limit = self.gate.limit(state)
+            has_list = is_last and limit is not None and self._metadata_for(state, limit)
+            return limit if has_list else self._deliveries.to_commit(state, limit)
+
         if not self._deliveries.is_for_transaction:
-            await self._commit_automatically(partitions, self._deliveries.to_commit)
+            await self._commit_automatically(partitions, offset_of)
+
+    def _metadata_for(self, state: PartitionState, offset: int) -> str:
+        finished = self.finished(state)
+        return "" if finished is None or offset >= finished.end else to_metadata(finished, offset, self._log_id(state))
+
+    def _log_id(self, state: PartitionState) -> bytes:
+        return (self._context.cache.cluster_id or "").encode() + state.topic_id
 
     async def undo_automatic_commits(self) -> None:
         """Move the group back to the records of an aborted first transaction, in case this member ends."""
@@ -478,25 +575,29 @@ class Assignment(PartitionSource):
         self, partitions: Iterable[AssignedPartition], offset_of: Callable[[PartitionState], int | None]
     ) -> None:
         """Commit, and only log a failure: a partition that is refused is another member's now."""
-        wanted: dict[AssignedPartition, tuple[PartitionState, int]] = {}
+        wanted: dict[AssignedPartition, tuple[PartitionState, int, str]] = {}
         for item in partitions:
             state = self.partitions.get(item)
             offset = None if state is None else offset_of(state)
             if state is not None and offset is not None:
-                wanted[item] = state, offset
+                wanted[item] = state, offset, self._metadata_for(state, offset)
         group = self._options.member.group
         try:
             refused = await self._commit(wanted, timeout_ms=COMMIT_TIMEOUT_MS, is_automatic=True)
+            # The coordinator may have no room for the metadata.
+            if bare := {item: (*wanted[item][:2], "") for item in refused if wanted[item][2]}:
+                refused = {item: error for item, error in refused.items() if item not in bare}
+                refused |= await self._commit(bare, timeout_ms=COMMIT_TIMEOUT_MS, is_automatic=True)
         except LogClusterError as error:
             logger.warning("group %s: offset commit failed: %s", group, error.message)
             return
         for item, refusal in refused.items():
             logger.warning("group %s: %s-%d: %s", group, item.topic, item.partition, refusal)
 
-    async def commit_by_itself(self) -> None:
+    async def commit_by_itself(self, *, is_last: bool = False) -> None:
         """Commit what is processed, unless only the application commits."""
         if self.membership.is_member and self._options.auto_commit_interval_ms is not None:
-            await self._commit_processed(list(self.partitions))
+            await self._commit_processed(list(self.partitions), is_last=is_last)
 
     async def _commit_now_and_then(self, interval_ms: int) -> None:
         while True:

@@ -24,8 +24,8 @@ ErrorAction = Literal["stop", "skip", "retry", "dead-letter"]
 record to the group's dead letters and take it for done."""
 ACTIONS: Final[tuple[ErrorAction, ...]] = get_args(ErrorAction)
 BACKOFF: Final = RetryPolicy(backoff_ms=100, backoff_ms_max=30_000)
-SLICE_MS: Final = 200
-"""So long a waiting retry does not notice that it is not wanted any more."""
+RETRY_WARNING_MS: Final = 10_000
+"""Retries are logged as warnings at most this often, and otherwise as information."""
 
 
 class FailedRecord(NamedTuple):
@@ -69,7 +69,9 @@ class FailedRecords:
             raise InvalidRequest(f"on_error={on_error!r} is unknown", hint=f"use one of {ACTIONS}, or a function")
         if callable(on_error):
             check_takes_one_argument(on_error, name="on_error", hint="it receives a `FailedRecord`")
+        self.always_stops = on_error == "stop"
         self._on_error = on_error
+        self._quiet_until_ms = 0
         self._clock = clock
         self._generator = generator
         self._on_skipped = on_skipped
@@ -112,7 +114,10 @@ class FailedRecords:
                 logger.warning("dead-lettered a record that cannot be processed: %s", place, exc_info=error)
                 return True
             case "retry":
-                logger.info("attempt %d failed, retrying: %s: %r", attempts, place, describe_error(error))
+                level = logging.INFO
+                if (now_ms := self._clock.monotonic_ms()) >= self._quiet_until_ms:
+                    level, self._quiet_until_ms = logging.WARNING, now_ms + RETRY_WARNING_MS
+                logger.log(level, "attempt %d failed, retrying: %s: %r", attempts, place, describe_error(error))
                 return False
             case "stop":
                 add_note(error, f"not processed: {place}")
@@ -125,10 +130,6 @@ class FailedRecords:
         decision = self._on_error(failed)
         return await decision if inspect.isawaitable(decision) else decision
 
-    async def wait(self, attempts: int, *, is_over: Callable[[], bool]) -> bool:
-        """Wait before the next attempt; False: `is_over` says that there is to be none."""
-        left_ms = BACKOFF.delay_ms(attempts, self._generator)
-        while left_ms > 0 and not is_over():
-            await self._clock.sleep_ms(min(left_ms, SLICE_MS))
-            left_ms -= SLICE_MS
-        return not is_over()
+    def delay_ms(self, attempts: int) -> int:
+        """The time until the next attempt."""
+        return BACKOFF.delay_ms(attempts, self._generator)

@@ -72,6 +72,10 @@ class Reader(Protocol):
         """Stop reading these at once; they may be another member's, and nothing can be committed."""
         ...
 
+    async def wait_until_idle(self) -> None:
+        """Wait until the application has finished the records that it holds."""
+        ...
+
     def refused(self, error: LogClusterError | None) -> None:
         """The consumer cannot be a member at the moment and keeps trying; None: it is one again."""
         ...
@@ -128,6 +132,13 @@ class Member:
                 timeout_ms=LEAVE_TIMEOUT_MS,
             )
 
+    def note_slowest(self, duration_ms: int) -> None:
+        """Ask for enough time to hand over a partition during work of this duration, unless the user has set one."""
+        if not self.membership.options.rebalance_timeout_ms:
+            self.membership.note_slowest(duration_ms)
+            if self.membership.is_member and self.membership.has_news:
+                self._wake.set()
+
     # -- heartbeats ----------------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
@@ -175,6 +186,8 @@ class Member:
         if lost is not None:
             logger.warning("group %s: %s", request.group, error.message)
             await self._lose(lost)
+            # A stuck application would block its new partitions, and be evicted again.
+            await self._reader.wait_until_idle()
             return True
         if isinstance(error, UnreleasedInstanceId) and self._may_wait_for_instance():
             await self._pause(INSTANCE_PAUSE_MS)

@@ -24,6 +24,7 @@ class GroupOptions:
     start: Point
     auto_commit_interval_ms: int | None = 1_000
     """None: only `commit` commits."""
+    manual_ack: bool = False
     stuck_after_ms: int = 60_000
     processing_timeout_ms: int | None = None
     on_assigned: Hook | None = None
@@ -49,13 +50,16 @@ class ConsumerGroupOptions(TypedDict, total=False):
     rebalance_timeout_ms: int
     """How long the member may take to give up a revoked partition, in milliseconds.
 
-    Defaults to the broker setting `groups.rebalance_timeout_ms`.
+    Defaults to the broker setting `groups.rebalance_timeout_ms`, or twice the application's slowest work if that is
+    more.
     """
     auto_commit_interval_ms: int | None
     """How often processed records are committed, in milliseconds.
 
     Defaults to 1,000. With `None`, only `GroupConsumer.commit` commits records.
     """
+    manual_ack: bool
+    """Reading acknowledges nothing: call `GroupConsumer.ack` for each record, in any order. Defaults to false."""
     stuck_after_ms: int
     """How long the application may spend on a record before a warning is logged, in milliseconds.
 
@@ -77,7 +81,7 @@ class ConsumerGroupOptions(TypedDict, total=False):
     """The rack of the member, which is reported to the coordinator. It and `rack` default to each other."""
 
 
-def group_options(topics: Sequence[str], given: ConsumerGroupOptions, *, start: Points) -> GroupOptions:
+def group_options(topics: Sequence[str], given: ConsumerGroupOptions, *, start: Points, process: str) -> GroupOptions:
     """Check and gather options.
 
     Raises:
@@ -103,6 +107,8 @@ def group_options(topics: Sequence[str], given: ConsumerGroupOptions, *, start: 
         _check_time(name, given.get(name, 1))
     for name in ("auto_commit_interval_ms", "processing_timeout_ms"):
         _check_time(name, 1 if given.get(name) is None else given.get(name))
+    if not isinstance(given.get("manual_ack", False), bool):
+        raise InvalidRequest(f"manual_ack must be True or False, not {given['manual_ack']!r}")
     return GroupOptions(
         member=MemberOptions(
             group=given["group"],
@@ -113,9 +119,11 @@ def group_options(topics: Sequence[str], given: ConsumerGroupOptions, *, start: 
             session_timeout_ms=given.get("session_timeout_ms", 0),
             rebalance_timeout_ms=given.get("rebalance_timeout_ms", 0),
             rack_id=given.get("rack_id", ""),
+            process=process,
         ),
         start=start,
         auto_commit_interval_ms=given.get("auto_commit_interval_ms", 1_000),
+        manual_ack=given.get("manual_ack", False),
         stuck_after_ms=given.get("stuck_after_ms", 60_000),
         processing_timeout_ms=given.get("processing_timeout_ms"),
         on_assigned=given.get("on_assigned"),

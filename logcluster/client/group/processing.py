@@ -1,176 +1,326 @@
-"""Processes records concurrently with correct commits. Records with the same key are processed in order.
+"""Runs the handlers of a group consumer concurrently. Records with the same key are processed in order.
 
-Each record goes to one of a fixed number of workers, chosen by key, and a worker handles one record at a time.
-`deliveries` tracks which are processed; a partition can be committed up to its first unprocessed record.
+`scheduler` chooses the next record, and `deliveries` tracks which are processed. Records are taken from the consumer
+only while few wait, or a handler is idle. A partition whose records pile up behind a key is not fetched until it has
+room again.
 """
 
 from __future__ import annotations
 
 import asyncio
-import zlib
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final, TypeVar
+import logging
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Final, Protocol
 
-from logcluster.client.fetching.deliveries import Item, SingleDeliveries
+from logcluster.client.fetching.deliveries import SingleDeliveries
 from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.failures import FailedRecords
+from logcluster.client.group.output_gate import OutputGate
+from logcluster.client.group.scheduler import Job, Lane, Scheduler
 from logcluster.client.handlers import HandlerRunner
-from logcluster.client.records import ConsumerRecord
+from logcluster.client.outputs import Input, begin_handling
+from logcluster.client.records import ConsumerRecord, RecordsLost, place_of
 from logcluster.model.errors import ShuttingDown
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.time_limit import time_limit
 
-Result = TypeVar("Result")
-RECORDS_PER_WORKER_MAX: Final = 100
+logger = logging.getLogger("logcluster.client")
+
 BATCH_RECORDS_MAX: Final = 500
-FINISH_MS_MAX: Final = 30_000
-"""Whoever closes a consumer waits so long for handlers that run."""
-Take = Callable[[int], Coroutine[Any, Any, list[Item] | None]]
-"""Takes the next records, at most so many; None at the end. Cancellation: nothing was taken."""
+STUCK_MS: Final = 10_000
+"""A partition that stays full behind one record for this long is reported."""
+
+
+class Source(Protocol):
+    """What handlers need of a consumer."""
+
+    async def take_singly(self, max_records: int) -> tuple[PartitionState, Sequence[ConsumerRecord]] | None:
+        """The next records of one partition; None at the end. Cancellation: nothing was taken."""
+        ...
+
+    def set_full(self, state: PartitionState, is_full: bool) -> None:
+        """Stop or continue fetching a partition."""
+        ...
+
+    def turn_if_due(self) -> Awaitable[None] | None:
+        """What to await before the next handler, if handlers have kept the event loop for too long."""
+        ...
 
 
 class Processing:
-    """One call of `GroupConsumer.process`, with one queue per worker. The first failure stops all workers.
+    """One call of `GroupConsumer.process`. The first failure that `failed` raises cancels all handlers.
 
     Args:
-        runner: the runner that `handler` calls, if it may use threads.
+        runner: the runner that `handler` calls.
     """
 
     def __init__(
         self,
         handler: Callable[[ConsumerRecord], Awaitable[object]],
-        deliveries: SingleDeliveries,
+        source: Source,
         *,
+        deliveries: SingleDeliveries,
+        gate: OutputGate,
         concurrency: int,
         failed: FailedRecords,
-        runner: HandlerRunner[ConsumerRecord] | None = None,
+        runner: HandlerRunner[ConsumerRecord],
     ) -> None:
         self._handler = handler
-        self._runner = runner
-        self._is_ending = False
+        self._source = source
         self._deliveries = deliveries
+        self._gate = gate
+        self._concurrency = concurrency
         self._failed = failed
-        self._queues: list[asyncio.Queue[Item]] = [asyncio.Queue(RECORDS_PER_WORKER_MAX) for _ in range(concurrency)]
-        self._next = 0
+        self._runner = runner
+        self._loop = asyncio.get_running_loop()
+        self._scheduler = Scheduler(orders_keyless=concurrency == 1)
         self._workers: list[asyncio.Task[None]] = []
-        self._failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._idle: deque[asyncio.Future[None]] = deque()
+        self._latest: Job | None = None
+        self._timers: dict[object, asyncio.TimerHandle] = {}
+        self._wants_records = asyncio.Event()
+        self._result: asyncio.Future[None] = self._loop.create_future()
         self._is_over = asyncio.Event()
 
-    async def run(self, take: Take) -> None:
-        """Handle what `take` takes, until it says that this was all.
+    async def run(self) -> None:
+        """Handle records until the source has no more.
 
-        Raises: what a handler raised, or `take`.
+        Raises: what a handler raised, or the source.
         """
         try:
-            async with TaskScope("client/process", on_fault=lambda _name, _error: None) as scope:
-                for number, queue in enumerate(self._queues):
-                    self._workers.append(scope.spawn(self._work(queue), name=f"worker-{number}"))
+            async with TaskScope("client/process", on_fault=lambda _name, error: self.fail(error)) as scope:
+                self._workers = [scope.spawn(self._work(), name=f"worker-{n}") for n in range(self._concurrency)]
+                scope.spawn(self._feed(), name="feed")
                 try:
-                    await self._distribute(take, scope)
+                    await self._result
                 finally:
-                    self._is_ending = True
-                    if self._runner is not None:
-                        self._runner.close()
+                    self._runner.close()
         finally:
+            for timer in self._timers.values():
+                timer.cancel()
+            for state in self._scheduler.lanes:
+                self._source.set_full(state, False)
             self._is_over.set()
-
-    async def _distribute(self, take: Take, scope: TaskScope) -> None:
-        while (items := await self._unless_failed(take(BATCH_RECORDS_MAX), scope)) is not None:
-            for item in items:
-                queue = self._queue_of(item[1])
-                if queue.full():
-                    await self._unless_failed(queue.put(item), scope)
-                else:
-                    queue.put_nowait(item)
-        for queue in self._queues:
-            await self._unless_failed(queue.join(), scope)
-
-    # For whoever closes the consumer meanwhile.
 
     def fail(self, error: BaseException) -> None:
         """End with this error, unless another one was first."""
-        if not self._failure.done():
-            self._failure.set_exception(error)
+        if not self._result.done():
+            self._result.set_exception(error)
 
     def is_asked_by_handler(self) -> bool:
         """Does a handler run this, which nobody can wait for here?"""
-        return asyncio.current_task() in self._workers or (self._runner is not None and self._runner.is_caller)
+        return asyncio.current_task() in self._workers or self._runner.is_caller
 
-    def is_asked_by_only_handler(self) -> bool:
-        """As `is_asked_by_handler`, if no other handler can be running."""
-        return len(self._queues) == 1 and self.is_asked_by_handler()
+    def only_record(self, state: PartitionState) -> int | None:
+        """The offset of the calling handler's record in this partition, if no other handler can be running."""
+        job = self._latest
+        is_only = self._concurrency == 1 and self.is_asked_by_handler()
+        return job.record.offset if is_only and job is not None and job.lane.state is state else None
 
-    async def wait_until_over(self) -> None:
+    async def wait_until_over(self, timeout_ms: int) -> None:
         """Wait for the handlers that run, of a consumer that stops; those that take too long are cancelled."""
         try:
-            async with time_limit(FINISH_MS_MAX):
+            async with time_limit(timeout_ms):
                 await self._is_over.wait()
         except TimeoutError:
             self.fail(ShuttingDown("the consumer was closed, and its handlers did not finish in time"))
 
+    # Partitions.
+
+    def last_started(self, state: PartitionState) -> int:
+        return self._scheduler.lane(state).last_started
+
+    def pause(self, state: PartitionState) -> None:
+        self._scheduler.lane(state).is_paused = True
+
+    def resume(self, state: PartitionState) -> None:
+        self._scheduler.resume(self._scheduler.lane(state))
+        self._wake()
+
+    def seek(self, state: PartitionState) -> None:
+        """Skip what was taken for the old position and is not running."""
+        lane = self._scheduler.lane(state)
+        for job in self._scheduler.withdraw(lane, lambda _: True):
+            self._cancel_timer(job)
+            self._deliveries.processed(state, job.record.offset)
+        for job in lane.jobs:
+            job.is_stale = True
+        lane.last_started = -1
+        self._changed(lane)
+
+    def end(self, state: PartitionState, *, fill_ms: int, is_stop: bool = False) -> None:
+        """Start no more records of a partition, except those below the last started one for up to `fill_ms`.
+
+        Args:
+            is_stop: fill these gaps only if there are no more of them than handlers.
+        """
+        lane = self._scheduler.lane(state)
+        lane.is_ending = True
+        self._release(lane, lambda job: job.attempts > 0 or _is_beyond_started(job))
+        gap_count = sum(not job.is_running for job in lane.jobs)
+        if not fill_ms or lane.is_paused or (is_stop and gap_count > self._concurrency):
+            self._release(lane, lambda _: True)
+        elif gap_count and (lane, "fill") not in self._timers:
+            self._later((lane, "fill"), fill_ms, partial(self._release, lane, lambda _: True))
+
+    def forget(self, state: PartitionState) -> None:
+        """The partition is no longer assigned. Its running handlers keep their keys until they return."""
+        self.end(state, fill_ms=0)
+        del self._scheduler.lanes[state]
+
+    def _release(self, lane: Lane, is_meant: Callable[[Job], bool]) -> None:
+        for job in self._scheduler.withdraw(lane, is_meant):
+            self._cancel_timer(job)
+            self._deliveries.released(lane.state, job.record.offset)
+        self._changed(lane)
+
+    def _changed(self, lane: Lane) -> None:
+        """Jobs of the lane have ended outside a worker."""
+        self._make_room(lane)
+        self._wake()
+        self._check_supply()
+
+    def _make_room(self, lane: Lane) -> None:
+        if lane.state.is_full and lane.has_room:
+            self._cancel_timer(lane)
+            self._source.set_full(lane.state, False)
+
+    def _watch_full(self, lane: Lane, oldest: Job | None = None) -> None:
+        job = next(iter(lane.jobs), None)
+        if job is not None and job is oldest and not lane.is_paused:
+            logger.warning(
+                "%s is not read until some of its %d waiting records are processed; the oldest is %s",
+                lane.state.name,
+                len(lane.jobs),
+                place_of([job.record]),
+            )
+        elif job is not None:
+            self._later(lane, STUCK_MS, partial(self._watch_full, lane, job))
+
+    def _later(self, name: object, delay_ms: int, action: Callable[[], None]) -> None:
+        def run() -> None:
+            del self._timers[name]
+            action()
+
+        self._timers[name] = self._loop.call_later(delay_ms / 1000, run)
+
+    def _cancel_timer(self, name: object) -> None:
+        if (timer := self._timers.pop(name, None)) is not None:
+            timer.cancel()
+
+    # Taking records.
+
+    async def _feed(self) -> None:
+        while (taken := await self._source.take_singly(BATCH_RECORDS_MAX)) is not None:
+            state, records = taken
+            lane = self._scheduler.lane(state)
+            self._scheduler.add(lane, records)
+            if lane.is_ending:  # the application has resumed it
+                self._release(lane, _is_beyond_started)
+            elif lane.is_full and not state.is_full:
+                self._source.set_full(state, True)
+                self._watch_full(lane)
+            self._wake()
+            self._wants_records.clear()
+            self._check_supply()
+            await self._wants_records.wait()
+        while self._scheduler.job_count:
+            self._wants_records.clear()
+            await self._wants_records.wait()
+        await self._gate.wait()
+        if not self._result.done():
+            self._result.set_result(None)
+
+    def _check_supply(self) -> None:
+        if self._idle or self._scheduler.job_count <= 2 * self._concurrency:
+            self._wants_records.set()
+
     # Workers.
 
-    def _queue_of(self, record: ConsumerRecord) -> asyncio.Queue[Item]:
-        """All records of a key have the same one; those without a key take turns."""
-        if record.key is None:
-            self._next = (self._next + 1) % len(self._queues)
-            return self._queues[self._next]
-        return self._queues[zlib.crc32(record.key) % len(self._queues)]
+    def _wake(self) -> None:
+        for _ in range(min(self._scheduler.ready_count, len(self._idle))):
+            if not (idle := self._idle.popleft()).done():
+                idle.set_result(None)
 
-    async def _work(self, queue: asyncio.Queue[Item]) -> None:
-        abandoned: set[PartitionState] = set()
-        while not self._is_ending:
-            state, record = await queue.get()
-            if state in abandoned:
-                # One of the same key may be what was not handled, and this one must not overtake it.
-                self._deliveries.released(state, record.offset)
-            elif self._deliveries.begin(state, record.offset):
-                try:
-                    is_handled = await self._handle(state, record)
-                except asyncio.CancelledError as error:
-                    task = asyncio.current_task()
-                    if task is None or task.cancelling():
-                        raise
-                    self.fail(error)  # not of this worker: the handler met a cancelled task of its own
+    async def _work(self) -> None:
+        while not self._result.done():
+            if (turn := self._source.turn_if_due()) is not None:
+                await turn
+                if self._result.done():
                     return
-                except Exception as error:  # noqa: BLE001 - the caller's of `process`, who gets it
-                    self.fail(error)
-                    return
-                if is_handled:
-                    self._deliveries.processed(state, record.offset)
-                else:
-                    abandoned.add(state)
-                    self._deliveries.released(state, record.offset)
-            queue.task_done()
-
-    async def _handle(self, state: PartitionState, record: ConsumerRecord) -> bool:
-        """Have a record handled, or skipped; False: it failed, and its partition ended before it was tried again."""
-        attempts = 0
-        while True:
-            attempts += 1
+            job = self._latest = self._scheduler.start()
+            if job is None:
+                self._idle.append(idle := self._loop.create_future())
+                self._check_supply()
+                await idle
+                continue
+            self._check_supply()
             try:
-                await self._handler(record)
-            except Exception as error:  # noqa: BLE001 - the user says what becomes of it
-                if self._is_ending:  # the handler has turned its cancellation into another error
-                    return False
-                if await self._failed.is_skipped(record, error, attempts=attempts):
-                    return True
-                if not await self._failed.wait(attempts, is_over=lambda: self._deliveries.is_finishing(state)):
-                    return False
-            else:
-                return True
+                await self._attempt(job)
+            except asyncio.CancelledError as error:
+                task = asyncio.current_task()
+                if task is None or task.cancelling():
+                    raise
+                self.fail(error)  # not of this worker: the handler met a cancelled task of its own
+            except Exception as error:  # noqa: BLE001 - the caller's of `process`, who gets it
+                self.fail(error)
 
-    async def _unless_failed(self, work: Coroutine[Any, Any, Result], scope: TaskScope) -> Result:
-        """Do something, but no longer than handlers go well.
-
-        Raises: what a handler raised; what `work` raises.
-        """
-        task = scope.spawn(work, name="step")
+    async def _attempt(self, job: Job) -> None:
+        if job.error is not None:
+            lost, job.error = job.error, None
+            await self._handle_failure(job, lost)
+            return
+        job.attempts += 1
+        handled = begin_handling(self._gate.outputs)
         try:
-            await asyncio.wait({task, self._failure}, return_when=asyncio.FIRST_COMPLETED)
-            if self._failure.done():
-                self._failure.result()
-            result: Result = await task
-        finally:
-            task.cancel()
-        return result
+            try:
+                await self._handler(job.record)
+            finally:
+                handled.close()
+        except Exception as error:  # noqa: BLE001 - the user says what becomes of it
+            if not self._result.done():  # else the handler has turned its cancellation into another error
+                await self._handle_failure(job, error)
+            return
+        if not handled.has_outputs:
+            self._finish(job)
+        elif self._failed.always_stops or self._result.done():
+            # After a failure everything from this record on is delivered again, so its key need not wait.
+            self._gate.hold(handled, {job.lane.state: job.record.offset})
+            self._finish(job)
+        else:
+            handled.when_finished(partial(self._outputs_ended, job))
+
+    def _outputs_ended(self, job: Job, _handled: Input, lost: RecordsLost | None) -> None:
+        if self._is_over.is_set():
+            return
+        if lost is None:
+            self._finish(job)
+        else:
+            job.error = lost
+            self._scheduler.retry(job)
+        self._changed(job.lane)
+
+    async def _handle_failure(self, job: Job, error: Exception) -> None:
+        if await self._failed.is_skipped(job.record, error, attempts=job.attempts) or job.is_stale:
+            self._finish(job)
+            return
+        self._scheduler.defer(job)
+        if job.lane.is_ending:
+            self._release(job.lane, lambda other: other is job)
+        else:
+            self._later(job, self._failed.delay_ms(job.attempts), partial(self._retry, job))
+
+    def _retry(self, job: Job) -> None:
+        self._scheduler.retry(job)
+        self._wake()
+
+    def _finish(self, job: Job) -> None:
+        self._scheduler.finish(job)
+        self._deliveries.processed(job.lane.state, job.record.offset)
+        self._make_room(job.lane)
+
+
+def _is_beyond_started(job: Job) -> bool:
+    return job.record.offset > job.lane.last_started

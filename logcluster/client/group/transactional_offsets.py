@@ -48,6 +48,7 @@ class TransactionalOffsets:
         self._clock = context.clock
         self._undecided = context.undecided
         self._opened_ms = 0
+        self._began_ms: int | None = None
         self._waits_since_ms: int | None = None
         deliveries.awaits_transaction = self._awaits_transaction
 
@@ -112,6 +113,8 @@ class TransactionalOffsets:
         self._check()
         self.decide()
         self._deliveries.begin_transaction()
+        if self._began_ms is None:
+            self._began_ms = self._clock.monotonic_ms()
 
     def not_begun(self) -> None:
         """A transaction that was to have the records in hand could not begin: they come again.
@@ -149,12 +152,14 @@ class TransactionalOffsets:
             PartitionNotAssigned: some of the records are another member's now.
             StaleMemberEpoch, UnknownMemberId, ...: as the group says.
             InvalidRequest: as `bind`; a partition that is not assigned is named.
+            RecordsLost: a send outside the transaction has failed; see `outputs`.
             LogClusterError: the group could not be asked.
         Cancellation: they may be committed with the transaction.
         """
         self.bind()
         deliveries = self._deliveries
         deliveries.pending_take_back = None
+        await self._assignment.gate.confirm()
         if deliveries.lost:
             names = ", ".join(str(name) for name in sorted(deliveries.lost))
             raise PartitionNotAssigned(
@@ -183,6 +188,12 @@ class TransactionalOffsets:
             for state in self._assignment.partitions.values():
                 if state in held_back:
                     self._deliveries.note_committed(state, held_back[state])
+            self._assignment.gate.committed(held_back)
+        else:
+            self._assignment.gate.reset()
+        if self._began_ms is not None:
+            self._assignment.application.finished(self._clock.monotonic_ms() - self._began_ms)
+            self._began_ms = None
         self._deliveries.end_transaction(outcome)
         if outcome == "abort":
             await self._assignment.undo_automatic_commits()

@@ -20,6 +20,7 @@ from logcluster.record.priority import priority_of
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 
 if TYPE_CHECKING:
+    from logcluster.client.outputs import Input
     from logcluster.client.queue.leases import Lease
 
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, None]])
@@ -97,6 +98,10 @@ class Delivery(ConsumerRecord[Value_co, Key_co]):
 
     _lease: Lease
     _is_in_block = False
+    _input: Input | None = None
+    """Set when a handler receives it."""
+    _first_send = 0
+    """The number of the client's next send when the application received it."""
 
     @property
     def delivery_count(self) -> int:
@@ -122,9 +127,10 @@ class Delivery(ConsumerRecord[Value_co, Key_co]):
         return priority_of(self.headers)
 
     async def ack(self) -> None:
-        """Acknowledge the record. It is not delivered again.
+        """Acknowledge the record, once the sends that were made while it was being processed are stored.
 
         Raises:
+            RecordsLost: Such a send has failed, and its result was never checked. The delivery fails with this error.
             InvalidRecordState: The delivery was already settled with another outcome, or this worker no longer holds
                 the record. The record may be processed twice.
             LogClusterError: The broker did not confirm the outcome.
@@ -226,7 +232,7 @@ class ThreadDelivery(Delivery):
     def of(cls, delivery: Delivery) -> Self:
         """The same delivery, for a thread; called on the queue's event loop."""
         copy = tuple.__new__(cls, delivery)
-        copy._lease, copy._loop = delivery._lease, asyncio.get_running_loop()
+        copy._lease, copy._input, copy._loop = delivery._lease, delivery._input, asyncio.get_running_loop()
         return copy
 
     ack = _blocking(Delivery.ack)

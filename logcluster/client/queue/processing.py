@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
 from logcluster.client.error_text import add_note, describe_error
 from logcluster.client.handlers import HandlerRunner
 from logcluster.client.misuse import is_misuse
+from logcluster.client.outputs import Outputs, begin_handling
 from logcluster.client.queue.delivery import ACCEPT, RETURN, Delivery, Outcome, failure
 from logcluster.client.queue.leases import Lease
 from logcluster.client.records import Key, Value, place_of
@@ -22,6 +24,8 @@ logger = logging.getLogger("logcluster.client")
 
 FINISH_MS_MAX: Final = 30_000
 """Whoever closes a queue waits so long for handlers that run."""
+CANCELLED_MS_MAX: Final = 500
+"""A close with a deadline waits this long for the handlers that it has cancelled."""
 DeliveryHandler = Callable[[Delivery[Value, Key]], Awaitable[object]] | Callable[[Any], object]
 """Processes one record: a coroutine function, or a plain function, which runs in a thread."""
 
@@ -58,12 +62,14 @@ class Processing:
         source: Source,
         *,
         runner: HandlerRunner[Delivery],
+        outputs: Outputs,
         timeout_ms: int | None,
         time_limit_ms: Callable[[], int | None],
     ) -> None:
         self._handler = handler
         self._runner = runner
         self._source = source
+        self._outputs = outputs
         self._timeout_ms = timeout_ms
         self._time_limit_ms = time_limit_ms
         self._workers: list[asyncio.Task[None]] = []
@@ -103,14 +109,16 @@ class Processing:
         """Does a handler run this, which nobody can wait for here?"""
         return asyncio.current_task() in self._workers or self._runner.is_caller
 
-    async def wait_until_over(self) -> None:
+    async def wait_until_over(self, timeout_ms: int | None) -> None:
         """Wait for the handlers that run, of a queue that stops; those that take too long are cancelled."""
         try:
-            async with time_limit(FINISH_MS_MAX):
+            async with time_limit(FINISH_MS_MAX if timeout_ms is None else timeout_ms):
                 await self._is_over.wait()
         except TimeoutError:
             self._give_up()
-            await self._is_over.wait()
+            with suppress(TimeoutError):
+                async with time_limit(None if timeout_ms is None else CANCELLED_MS_MAX):
+                    await self._is_over.wait()
 
     def close_when_over(self) -> None:
         """A handler closes the queue: as `wait_until_over`, without waiting for that handler itself."""
@@ -135,7 +143,12 @@ class Processing:
 
     async def _work(self) -> None:
         while not self._runner.is_closed and (delivery := await self._source.take()) is not None:
-            await self._source.ended(delivery, await self._handle(delivery))
+            handled = delivery._input = begin_handling(self._outputs)
+            try:
+                outcome = await self._handle(delivery)
+            finally:
+                handled.close()
+            await self._source.ended(delivery, outcome)
 
     async def _call_within(self, limit_ms: int, delivery: Delivery) -> None:
         try:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
+import logging
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, Self
 
@@ -12,6 +14,8 @@ from logcluster.client.context import Context
 from logcluster.client.handlers import HandlerRunner, call_on_loop
 from logcluster.client.loop_yield import LOOP_HELD_MS_MAX, LoopYield
 from logcluster.client.misuse import RequiresAsyncWith, misuse
+from logcluster.client.option_checks import check_close_timeout
+from logcluster.client.outputs import Input
 from logcluster.client.queue.delivery import (
     ACCEPT,
     RENEW,
@@ -28,7 +32,7 @@ from logcluster.client.queue.options import QueueOptions
 from logcluster.client.queue.outcomes import automatic_outcome, has_outcome, settle_again, take_earlier_intents
 from logcluster.client.queue.processing import DeliveryHandler, Processing
 from logcluster.client.queue.worker import Worker
-from logcluster.client.records import Key_co, Value_co
+from logcluster.client.records import Key_co, RecordsLost, Value_co, place_of
 from logcluster.client.resumable import Renew, Resumable
 from logcluster.client.typed.formats import Formats, check_untyped_handler
 from logcluster.model.errors import InvalidRequest, LogClusterError, ShuttingDown
@@ -37,8 +41,12 @@ from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.time_limit import time_limit
 
+logger = logging.getLogger("logcluster.client")
+
 PENDING_MAX: Final = 1_000
 """Handlers wait for outcomes when there are more without one."""
+LAST_SETTLEMENTS_MS: Final = 500
+"""Settlements have this long even after the deadline of a close, which slow handlers may have used up."""
 INTERRUPTED_MS: Final = 1_000
 """A program that is cancelled and goes on for so long was not asked to end: the work failed."""
 
@@ -64,6 +72,7 @@ class Queue(Generic[Value_co, Key_co]):
         self._on_undecodable: Callable[[Delivery, LogClusterError], None] | None = None
         self._context = context
         self._clock = context.clock
+        self._outputs = context.outputs
         self._scope = TaskScope("client/queue")
         self._worker: Worker | None = None
         self._loop_yield = LoopYield(context.clock)
@@ -96,6 +105,7 @@ class Queue(Generic[Value_co, Key_co]):
         self._scope = TaskScope("client/queue", on_fault=self._on_fault)
         self._is_stopping = False
         self._worker = Worker(self._options, self, context=self._context, scope=self._scope)
+        self._outputs.add_reader(self)
         try:
             if self._formats is not None:
                 self._worker.decode_with(self._formats, on_rejected=self._count_undecodable)
@@ -132,23 +142,31 @@ class Queue(Generic[Value_co, Key_co]):
         if worker is not None and not call_on_loop(self._context.origin.loop, worker.inbox.tell):
             worker.inbox.tell()
 
-    async def close(self) -> None:
+    async def close(self, *, timeout_ms: int | None = None) -> None:
         """Wait for running handlers and pending settlements, then return unsettled records to the queue.
 
-        Returned records do not count as failed. Handlers that take longer than 30 seconds are cancelled. If a handler
-        calls this method, it returns immediately, and the queue closes when `process` ends. Calling it again has no
-        effect.
+        Returned records do not count as failed. If a handler calls this method, it returns immediately, and the queue
+        closes when `process` ends. Calling it again has no effect.
+
+        Args:
+            timeout_ms: How long to wait for handlers and settlements, in milliseconds. Handlers are then cancelled. By
+                default, they have 30 seconds, and settlements 10 more.
+
+        Raises:
+            RequestTimedOut: `timeout_ms` expired before some settlements were confirmed. The log names their records.
 
         Cancellation:
             Unsettled records return to the queue shortly afterwards.
         """
+        check_close_timeout(timeout_ms)
         if self._processing is not None and self._processing.is_asked_by_handler():
             self.stop()
             self._processing.close_when_over()
         else:
-            await self._close(is_patient=True)
+            await self._close(is_patient=True, timeout_ms=timeout_ms)
 
-    async def _close(self, *, is_patient: bool) -> None:
+    async def _close(self, *, is_patient: bool, timeout_ms: int | None = None) -> None:
+        began_ms = self._clock.monotonic_ms()
         # Whoever closes for `process` to end lets its caller leave the block, and close, too.
         async with self._closing:
             worker = self._worker
@@ -158,15 +176,19 @@ class Queue(Generic[Value_co, Key_co]):
             if is_patient and self._processing is not None:
                 self.stop()
                 if not self._processing.is_asked_by_handler():
-                    await self._processing.wait_until_over()
+                    await self._processing.wait_until_over(timeout_ms)
             for timer in self._interrupted.values():
                 timer.cancel()
             self._interrupted.clear()
             self._worker = None
+            self._outputs.readers.discard(self)
+            left_ms = None if timeout_ms is None else began_ms + timeout_ms - self._clock.monotonic_ms()
             try:
-                await worker.end()
+                unconfirmed = await worker.end(None if left_ms is None else max(left_ms, LAST_SETTLEMENTS_MS))
             finally:
                 await self._scope.close()
+            if unconfirmed is not None and timeout_ms is not None:
+                raise unconfirmed
 
     # Facts.
 
@@ -284,9 +306,7 @@ class Queue(Generic[Value_co, Key_co]):
         while not self._is_stopping:
             worker.raise_problem()
             if inbox.ready and (deliveries := inbox.take(len(inbox.ready) if max_records is None else max_records)):
-                inbox.taken_ms = self._loop_yield.looked_ms
-                if self._options.processing_timeout_ms is not None:
-                    worker.leases.taken(deliveries, self._clock.monotonic_ms())
+                self._hand_out(worker, deliveries)
                 return deliveries
             if self._scope.is_closed:
                 raise ShuttingDown("the queue is closed")
@@ -303,6 +323,14 @@ class Queue(Generic[Value_co, Key_co]):
             self._loop_yield.loop_ran()
         return None
 
+    def _hand_out(self, worker: Worker, deliveries: list[Delivery]) -> None:
+        worker.inbox.taken_ms = self._loop_yield.looked_ms
+        if first_send := self._outputs.count:
+            for delivery in deliveries:
+                delivery._first_send = first_send
+        if self._options.processing_timeout_ms is not None:
+            worker.leases.taken(deliveries, self._clock.monotonic_ms())
+
     def take_from_thread(self) -> Delivery | None:
         """Return the next delivery to a loop in another thread, or `None` if that loop must call `take`.
 
@@ -316,7 +344,10 @@ class Queue(Generic[Value_co, Key_co]):
         if now_ms - worker.inbox.taken_ms >= LOOP_HELD_MS_MAX:
             return None
         delivery = worker.inbox.take_from_thread()
-        if delivery is not None and self._options.processing_timeout_ms is not None:
+        if delivery is None:
+            return None
+        delivery._first_send = self._outputs.count
+        if self._options.processing_timeout_ms is not None:
             call_on_loop(self._context.origin.loop, lambda: worker.leases.taken((delivery,), now_ms))
         return delivery
 
@@ -355,20 +386,43 @@ class Queue(Generic[Value_co, Key_co]):
         Used by the client itself; not for applications.
         """
         worker = self._open()
+        if isinstance(deliveries, Iterator):
+            deliveries = list(deliveries)
         by_lease = self._by_lease(deliveries)
-        if outcome is not RENEW:
-            for lease, offsets in by_lease.items():
-                if lease.intended:
-                    for intended, earlier in take_earlier_intents(lease, offsets, outcome).items():
-                        worker.settle_by_itself({lease: earlier}, intended)
-        elif self._options.processing_timeout_ms is not None:
+        if outcome is ACCEPT and (inputs := worker.confirming.unconfirmed(deliveries)):
+            if transaction is None:
+                await self._accept_after_outputs(worker, inputs)
+                return
+            for opened in inputs:
+                if (lost := await opened.failure()) is not None:
+                    raise lost
+        if outcome is RENEW and self._options.processing_timeout_ms is not None:
             worker.leases.taken(deliveries, self._clock.monotonic_ms())
             if self._processing is not None:
                 self._processing.renew(deliveries)
-        if outcome is not RENEW and has_outcome(by_lease):
-            await settle_again(worker.settler, by_lease, outcome, transaction)
-        else:
-            await worker.settler.settle(by_lease, outcome, transaction)
+        await _settle_explicitly(worker, by_lease, outcome, transaction)
+
+    async def _accept_after_outputs(self, worker: Worker, inputs: Mapping[Input, list[Delivery]]) -> None:
+        """Accept or fail each delivery when its outputs have ended, even if this call is cancelled."""
+        losses: list[RecordsLost] = []
+        accepted: list[Delivery] = []
+
+        def settle(deliveries: Sequence[Delivery], lost: RecordsLost | None) -> None:
+            if lost is None:
+                accepted.extend(deliveries)
+            else:
+                losses.append(lost)
+            outcome = ACCEPT if lost is None else failure(lost)
+            for delivery in deliveries:
+                _settle_automatically(worker, delivery, outcome)
+
+        for opened, deliveries in inputs.items():
+            worker.confirming.add(opened, deliveries, settle)
+        for opened in inputs:
+            await worker.confirming.wait_for(opened)
+        await _settle_explicitly(worker, self._by_lease(accepted), ACCEPT, None)  # reports the broker's response
+        if losses:
+            raise losses[0]
 
     def check_transactional(self, context: Context) -> None:
         """Raise `InvalidRequest` unless a producer with this context can accept records of this queue.
@@ -425,6 +479,8 @@ class Queue(Generic[Value_co, Key_co]):
             deliveries: Deliveries from this queue. Omit those that were already failed or rejected.
 
         Raises:
+            RecordsLost: A send failed, and its result was never checked. The deliveries that were being processed when
+                it was made fail with this error, and the others are acknowledged.
             InvalidRecordState: Some deliveries were already settled with another outcome, or are no longer held by this
                 worker. The others are settled.
             LogClusterError: The broker did not confirm the outcome of some deliveries.
@@ -508,7 +564,7 @@ class Queue(Generic[Value_co, Key_co]):
         lease, offset = delivery._lease, delivery.offset
         outcome = automatic_outcome(lease, offset, ACCEPT)
         if outcome is ACCEPT:
-            await self._open().settler.settle({lease: (offset,)}, outcome)
+            await self.settle((delivery,), outcome)
         elif outcome is not None:
             await self.ended(delivery, outcome)
 
@@ -543,18 +599,32 @@ class Queue(Generic[Value_co, Key_co]):
             return
         if outcome is ACCEPT and self._interrupted and (delivery._lease, delivery.offset) in self._interrupted:
             return  # its block was cancelled, which came first
+        handled = delivery._input
+        if outcome is ACCEPT and handled is not None and handled.has_outputs:
+            worker.confirming.add(handled, (delivery,), partial(self._outputs_ended, worker))
+            if len(worker.confirming) + worker.settler.pending_count > PENDING_MAX:
+                await worker.confirming.wait_until(PENDING_MAX // 2)
+                await worker.settler.wait_until(PENDING_MAX)
+            return
         future = _settle_automatically(worker, delivery, outcome)
         if future is not None and worker.settler.pending_count > PENDING_MAX:
             await asyncio.wait({future})
+
+    def _outputs_ended(self, worker: Worker, deliveries: Sequence[Delivery], lost: RecordsLost | None) -> None:
+        (delivery,) = deliveries
+        if lost is not None and automatic_outcome(delivery._lease, delivery.offset, ACCEPT) is ACCEPT:
+            self.failed_count += 1
+            logger.warning("a send of the handler failed: %s: %s", place_of(deliveries), lost.message)
+        _settle_automatically(worker, delivery, ACCEPT if lost is None else failure(lost))
 
     # Handlers.
 
     async def process(self, handler: DeliveryHandler[Value_co, Key_co], *, concurrency: int = 1) -> None:
         """Call a handler for each delivery, concurrently, until `stop` or `close` is called.
 
-        A record is acknowledged when its handler returns. If the handler raises, the delivery fails according to the
-        group's policy, `failed_count` is incremented, and processing continues. An outcome that the handler sets
-        itself, such as `nack`, takes precedence.
+        A record is acknowledged when its handler has returned and its sends are stored. If the handler raises, or one
+        of its sends fails unchecked, the delivery fails according to the group's policy, `failed_count` is incremented,
+        and processing continues. An outcome that the handler sets itself, such as `nack`, takes precedence.
 
         A handler that exceeds `processing_timeout_ms` has failed. A coroutine is then cancelled; a thread counts
         against `concurrency` until it returns.
@@ -591,6 +661,7 @@ class Queue(Generic[Value_co, Key_co]):
             handle,
             self,
             runner=runner,
+            outputs=self._outputs,
             timeout_ms=self._options.processing_timeout_ms,
             time_limit_ms=lambda: self._time_limit_ms() if self._enforces_time_limit else None,
         )
@@ -601,6 +672,19 @@ class Queue(Generic[Value_co, Key_co]):
             self._processing = None
             if processing.closes_queue:
                 await self._close(is_patient=False)
+
+
+def _settle_explicitly(
+    worker: Worker, by_lease: Mapping[Lease, list[int]], outcome: Outcome, transaction: TransactionIdentity | None
+) -> Awaitable[None]:
+    if outcome is not RENEW:
+        for lease, offsets in by_lease.items():
+            if lease.intended:
+                for intended, earlier in take_earlier_intents(lease, offsets, outcome).items():
+                    worker.settle_by_itself({lease: earlier}, intended)
+        if has_outcome(by_lease):
+            return settle_again(worker.settler, by_lease, outcome, transaction)
+    return worker.settler.settle(by_lease, outcome, transaction)
 
 
 def _settle_automatically(worker: Worker, delivery: Delivery, outcome: Outcome) -> asyncio.Future[None] | None:

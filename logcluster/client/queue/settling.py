@@ -247,6 +247,11 @@ class Settler:
             self._flush_soon()
             await asyncio.wait(self._pending)
 
+    async def wait_until(self, count_max: int) -> None:
+        """Wait until at most this many settlements have no outcome."""
+        while self.pending_count > count_max:
+            await asyncio.wait(self._pending, return_when=asyncio.FIRST_COMPLETED)
+
     def end(self, error: LogClusterError) -> None:
         """Nothing more is sent: whoever waits is told that nobody knows."""
         self._end_gathering()

@@ -16,6 +16,7 @@ from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.fetching.stalls import Stalls
 from logcluster.client.queue.background_renewal import BackgroundRenewal
+from logcluster.client.queue.confirming import Confirming
 from logcluster.client.queue.delivery import RENEW, RETURN, Delivery, Outcome, Owner, failure
 from logcluster.client.queue.inbox import Inbox
 from logcluster.client.queue.leases import OLD_MS, HeldRecords, Lease, Place, ranges_of
@@ -68,6 +69,7 @@ class Worker:
     def __init__(self, options: QueueOptions, owner: Owner, *, context: Context, scope: TaskScope) -> None:
         self.leases = HeldRecords()
         self.inbox = Inbox(options.prefetch)
+        self.confirming = Confirming(context.outputs)
         self.owner = owner
         self.decoder: DeliveryDecoder | None = None
         self.session_id = uuid_of(context.generator.getrandbits(128))
@@ -199,17 +201,22 @@ class Worker:
             self._background_renewal.sessions = {broker_id: session.opening() for broker_id, session in opened.items()}
             self._background_renewal.renewal_ms = self._renewal_ms
 
-    async def end(self) -> None:
-        """Wait for the outcomes of what was settled, and give everything else back, which is no failure."""
+    async def end(self, timeout_ms: int | None) -> LogClusterError | None:
+        """Wait for the outcomes of what was settled, and give everything else back, which is no failure.
+
+        Returns the error of the settlements that were not confirmed in time.
+        """
         self.inbox.end()
         try:
-            async with time_limit(FLUSH_MS_MAX):
+            async with time_limit(FLUSH_MS_MAX if timeout_ms is None else timeout_ms):
+                await self.confirming.wait_until(0)
                 await self.settler.wait_all()
         except TimeoutError:
             self._warn_of_unconfirmed()
             self._unconfirmed = RequestTimedOut(
                 "the queue was closed before the broker confirmed that these records were settled"
             )
+            self.confirming.end(self._unconfirmed)
             self.settler.end(self._unconfirmed)
         # Not before: a partition may have moved, and its new leader has to be told.
         self._metadata.unlisten(self._follow_metadata)
@@ -226,11 +233,12 @@ class Worker:
             await asyncio.wait(leaving)
         if self._background_loop is not None:
             await self._background_loop.close()
+        return self._unconfirmed
 
     def _warn_of_unconfirmed(self) -> None:
         by_place: dict[Place, list[int]] = {}
         for lease, _ in self.leases.by_lease(lambda _: True):
-            if ending := self.settler.ending(lease):
+            if ending := self._ending(lease):
                 by_place.setdefault(lease.place, []).extend(ending)
         names = [_names(place, sorted(set(offsets))) for place, offsets in by_place.items()]
         logger.warning(
@@ -272,6 +280,7 @@ class Worker:
         logger.error("a queue failed in %s", name, exc_info=error)
         self._failure = UnknownServerError(f"the queue failed: {error!r}", hint="this is a bug in the client")
         self._failure.__cause__ = error
+        self.confirming.end(self._failure)
         self.settler.end(self._failure)
         self._report_problem(self._failure)
 
@@ -461,9 +470,12 @@ class Worker:
         if by_lease:
             self.settle_by_itself(by_lease, RETURN)
 
+    def _ending(self, lease: Lease) -> set[int]:
+        return self.settler.ending(lease) | self.confirming.offsets(lease)
+
     def _give_up_overdue(self, taken_before_ms: int) -> None:
         for lease, overdue in list(self.leases.overdue(taken_before_ms)):
-            ending = self.settler.ending(lease)  # settled in time, and not confirmed yet
+            ending = self._ending(lease)  # settled in time, and not confirmed yet
             offsets = [offset for offset in overdue if offset not in ending]
             if not offsets:
                 continue

@@ -73,6 +73,7 @@ class Batch:
 
     __slots__ = (
         "_final_count",
+        "abandoned",
         "append",
         "attempts",
         "base_offset",
@@ -129,6 +130,8 @@ class Batch:
         self.waiters: list[Waiter] = []
         self.claimed: set[int] = set()
         """Records whose outcome somebody asked for."""
+        self.abandoned: set[int] = set()
+        """Claimed records whose outcome the application has not received, for example after a cancelled wait."""
         self.attempts = 0
         self.reset_count = 0
         self.order: tuple[int, ...] = ()
@@ -162,6 +165,14 @@ class Batch:
     def lost_count(self) -> int:
         """Records that were not written and nobody asked about."""
         return self.record_count - len(self.claimed) if self.error is not None else 0
+
+    def is_taken(self, index: int) -> bool:
+        """Whether the application has received the outcome of a record, or is waiting for it."""
+        return index in self.claimed and index not in self.abandoned
+
+    def take(self, index: int) -> None:
+        self.claimed.add(index)
+        self.abandoned.discard(index)
 
     def payload(self, *, is_transactional: bool = False) -> Sequence[Buffer]:
         """The bytes to send, in parts, with the present producer identity and sequence."""
@@ -234,6 +245,8 @@ class Batch:
         for index in self.claimed:
             batch, place = self.leaf(index)
             batch.claimed.add(place)
+            if index in self.abandoned:
+                batch.abandoned.add(place)
         self._finish()
 
     def leaf(self, index: int) -> tuple[Batch, int]:

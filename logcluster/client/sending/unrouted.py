@@ -115,6 +115,8 @@ class UnroutedRecords:
         self._append = append
         self._on_failed = on_failed
         self._topics: dict[str, _Waiting] = {}
+        self.is_moving = False
+        """The records that are being appended were sent earlier."""
 
     def __contains__(self, topic: str) -> bool:
         return topic in self._topics
@@ -204,7 +206,11 @@ class UnroutedRecords:
         batch = waiting.batch
         self._accumulator.buffered_size_bytes -= batch.buffered_size_bytes
         batch.buffered_size_bytes = 0
-        parts = [Part(index, *self._move(topic, record)) for index, record in enumerate(waiting.records)]
+        self.is_moving = True
+        try:
+            parts = [Part(index, *self._move(topic, record)) for index, record in enumerate(waiting.records)]
+        finally:
+            self.is_moving = False
         del self._topics[topic]
         batch.move_to(parts)
         if waiting.deferred:

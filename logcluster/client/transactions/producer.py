@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, Self
 
@@ -15,6 +16,7 @@ from logcluster.client.transactions.instance import Instance
 from logcluster.client.transactions.offsets import not_begun
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import InvalidTransactionState
+from logcluster.runtime.time_limit import time_limit
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 
@@ -57,7 +59,9 @@ class TransactionalProducer(Producer[Any, Any]):
             self._context.undecided.ended_without_consumer("abort")  # records may have been collected for it
         transaction = self._instance.current
         if transaction is not None and not self._context.origin.is_inherited:
-            await transaction._abandon()
+            with suppress(TimeoutError):  # the cluster then aborts it
+                async with time_limit(self._close_left_ms):
+                    await transaction._abandon()
         await super().__aexit__(error_type, error, traceback)
 
     def _unfinished(self) -> list[str]:
@@ -96,8 +100,8 @@ class TransactionalProducer(Producer[Any, Any]):
         transaction = self._instance.current
         return 0 if transaction is None else transaction.buffered_size_bytes
 
-    async def flush(self) -> None:
-        """Wait for the records of the open transaction; see `Producer.flush`."""
+    async def _drain(self) -> None:
+        """Wait for the records of the open transaction."""
         transaction = self._instance.current
         if transaction is not None:
-            await transaction.flush()
+            await transaction._drain()

@@ -245,7 +245,8 @@ class TypedProducer(Producer[Any, Any]):
             priority=timing.priority,
             message_id=timing.message_id,
         )
-        return self._unrouted.add_deferred(topic, _WaitingRecord(self, topic, value, key, take), size_bytes)
+        record = _WaitingRecord(self, topic, value, key, take)
+        return self._noted(self._unrouted.add_deferred(topic, record, size_bytes))
 
 
 def _size_bytes(value: _Field, key: _Field) -> int:

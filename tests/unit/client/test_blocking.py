@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import inspect
 import threading
+from contextlib import suppress
+from itertools import islice
 from typing import Any, cast
 
 import pytest
@@ -63,9 +65,9 @@ def test_a_commit_in_a_loop_covers_the_records_up_to_the_one_in_hand_and_no_othe
         assert committed == [4, 8]
 
 
-@pytest.mark.parametrize(("is_same_thread", "expected"), [(True, 4), (False, 2)])
+@pytest.mark.parametrize("is_same_thread", [True, False])
 @pytest.mark.parametrize("way", ["read", "batches"])
-def test_leaving_the_block_does_not_commit_the_records_of_another_thread(way, is_same_thread, expected):
+def test_leaving_the_block_does_not_commit_the_current_records(way, is_same_thread):
     def work():
         batches = member.batches(max_records=2)
         for _ in range(2):
@@ -75,7 +77,32 @@ def test_leaving_the_block_does_not_commit_the_records_of_another_thread(way, is
         member._target._assignment.membership.member_epoch = 1
         thread = threading.Thread(target=work)
         thread.run() if is_same_thread else (thread.start(), thread.join())
-    assert committed == [expected]
+    assert committed == [2]
+
+
+@pytest.mark.parametrize("ending", ["break", "exception"])
+@pytest.mark.parametrize("way", ["records", "enumerate", "batches"])
+def test_reading_on_repeats_the_record_of_a_loop_that_an_exception_has_ended(way, ending):
+    def items():
+        return (
+            member.batches(max_records=1) if way == "batches" else enumerate(member) if way == "enumerate" else member
+        )
+
+    with group_member() as (member, _):
+        count = 0
+        with suppress(KeyError):
+            for _item in items():
+                if (count := count + 1) == 3:
+                    if ending == "exception":
+                        raise KeyError
+                    break
+        assert next(iter(member)).offset == (3 if ending == "break" else 2)
+
+
+def test_records_that_are_taken_without_a_loop_are_not_repeated():
+    with group_member() as (member, _):
+        records = [next(iter(member)), *islice(member, 2), *next(member.batches(max_records=1)), *member.read(1)]
+        assert [record.offset for record in records] == [0, 1, 2, 3, 4]
 
 
 def test_a_loop_gets_the_records_of_an_aborted_transaction_again() -> None:

@@ -6,11 +6,13 @@ import asyncio
 
 import pytest
 from support.client.fake_cluster import FakeCluster
+from support.client.queues import make, take
 from support.client.transaction_cluster import TransactionCluster
+from support.client.virtual_time import in_virtual_time
 
 from logcluster import sync
 from logcluster.client.records import RecordsLost
-from logcluster.model.errors import InvalidRequest, TransactionAborted
+from logcluster.model.errors import InvalidRequest, RequestTimedOut, ShuttingDown, TransactionAborted
 
 
 async def test_buffered_records_are_written() -> None:
@@ -59,3 +61,42 @@ async def test_an_open_transaction_is_aborted_and_its_block_raises(
                 await txn.send("t", b"1")
                 await (client if closes_client else producer).close()
     assert txn.outcome == "abort"
+
+
+@pytest.mark.parametrize("closed", ["producer", "client"])
+@in_virtual_time
+async def test_an_offline_partition_delays_neither_other_partitions_nor_a_close_with_a_deadline(closed) -> None:
+    cluster = FakeCluster(1)
+    cluster.add_topic("t", 2)
+    cluster.elect("t", 0, None)
+    async with cluster.client() as client, client.producer() as producer:
+        stuck = [producer.send_nowait("t", b"x" * 100_000, partition=0) for _ in range(50)]
+        await producer.send("t", b"keyed", partition=1)
+        assert {ack.partition for ack in await producer.send_many("t", [b"x" * 100_000] * 50)} == {1}
+        assert not any(future.done() for future in stuck)
+        with pytest.raises(RecordsLost, match=r"50 records .* t-0: the producer was closed"):
+            await (client if closed == "client" else producer).close(timeout_ms=1_000)
+
+
+@in_virtual_time
+async def test_a_queue_that_closes_with_a_deadline_cancels_handlers_and_reports_unconfirmed_jobs() -> None:
+    async def handle(job):
+        if job.offset == 0:
+            producer.send_nowait("offline", b"result")
+        else:
+            await asyncio.sleep(20)
+
+    cluster = make(partitions=1, records=2, brokers=1)
+    cluster.add_topic("offline")
+    cluster.elect("offline", 0, None)
+    async with cluster.client() as client, client.producer() as producer:
+        async with client.queue("jobs", group="g") as queue:
+            processing = asyncio.ensure_future(queue.process(handle))
+            await asyncio.sleep(1)
+            with pytest.raises(RequestTimedOut):
+                await queue.close(timeout_ms=1_000)
+            with pytest.raises(ShuttingDown):
+                await processing
+        async with client.queue("jobs", group="g") as queue:
+            assert sorted(job.offset for job in await take(queue, 2)) == [0, 1]
+        cluster.elect("offline", 0, 0)

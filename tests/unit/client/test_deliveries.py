@@ -208,16 +208,16 @@ def test_a_partition_is_processed_below_its_first_record_that_is_not() -> None:
     called: list[None] = []
     deliveries.on_processed = lambda: called.append(None)
     fill(deliveries, state, 3, 4, 7)
-    assert [record.offset for _, record in deliveries.take_singly(9)] == [3, 4, 7]
+    assert [record.offset for record in deliveries.take_singly(9)[1]] == [3, 4, 7]
     fill(deliveries, other, 50)
-    assert deliveries.take_singly(9)[0][0] is other
+    assert deliveries.take_singly(9)[0] is other
     limits = []
     for offset in (4, 3, 7):
         limits.append(deliveries.commit_limit(state))
         deliveries.singly.processed(state, offset)
     assert [*limits, deliveries.commit_limit(state)] == [3, 3, 7, 8]
     assert not deliveries.is_busy(state) and deliveries.is_busy(other) and len(called) == 3
-    assert deliveries.take_singly(9) == []
+    assert deliveries.take_singly(9) is None
 
 
 def test_asking_for_more_processes_nothing_that_was_delivered_singly() -> None:
@@ -232,26 +232,11 @@ def test_what_is_processed_twice_or_was_never_delivered_does_no_harm() -> None:
     singly, state = SingleDeliveries(lambda: None), partition()
     singly.delivered(state, 1)
     singly.processed(state, 9)
-    assert singly.first_unprocessed(state) == 1 and not singly.begin(state, 9)
+    assert singly.first_unprocessed(state) == 1
     singly.processed(state, 1)
     singly.processed(state, 1)
     singly.released(state, 1)
     assert singly.clear() == (0, {})
-
-
-def test_a_partition_that_ends_is_finished_up_to_the_last_record_that_was_begun() -> None:
-    deliveries, state = Deliveries(), partition()
-    fill(deliveries, state, 0, 1, 2, 3, 4)
-    deliveries.take_singly(4)
-    assert deliveries.singly.begin(state, 1)
-    deliveries.end(state)
-    assert state.is_paused and deliveries.singly.is_finishing(state) and not deliveries.has_ready
-    assert [deliveries.singly.begin(state, offset) for offset in (0, 2, 3)] == [True, False, False]
-    for offset in (1, 0):
-        assert deliveries.is_busy(state)
-        deliveries.singly.processed(state, offset)
-    assert not deliveries.is_busy(state)
-    assert deliveries.commit_limit(state) == 2, "what was released is not processed"
 
 
 def test_what_no_handler_has_processed_comes_again() -> None:
@@ -296,14 +281,14 @@ def test_the_word_of_the_application_counts_until_it_goes_elsewhere() -> None:
 def test_only_news_is_committed() -> None:
     deliveries, state = Deliveries(), partition(position=7)
     deliveries.note_committed(state, 7)
-    assert deliveries.to_commit(state) is None
+    assert deliveries.to_commit(state, deliveries.commit_limit(state)) is None
     fill(deliveries, state, 7)
     deliveries.take(1)
-    assert deliveries.to_commit(state) is None
+    assert deliveries.to_commit(state, deliveries.commit_limit(state)) is None
     deliveries.processed()
-    assert deliveries.to_commit(state) == 8
+    assert deliveries.to_commit(state, deliveries.commit_limit(state)) == 8
     deliveries.note_committed(state, 8)
-    assert (deliveries.to_commit(state), deliveries.committed(state)) == (None, 8)
+    assert (deliveries.to_commit(state, deliveries.commit_limit(state)), deliveries.committed(state)) == (None, 8)
 
 
 @pytest.mark.parametrize(("position", "is_bound", "to_commit"), [(0, False, None), (0, True, 0), (5, False, 5)])
@@ -312,11 +297,11 @@ def test_a_beginning_that_was_only_looked_up_is_not_committed(
 ) -> None:
     state = partition(position=position)
     state.is_bound = is_bound
-    assert Deliveries().to_commit(state) == to_commit
+    assert Deliveries().to_commit(state, position) == to_commit
 
 
 def test_without_a_position_nothing_is_committed() -> None:
-    assert Deliveries().to_commit(PartitionState("t", 0, start="earliest")) is None
+    assert Deliveries().commit_limit(PartitionState("t", 0, start="earliest")) is None
 
 
 def test_a_partition_that_was_removed_leaves_nothing_behind() -> None:
@@ -386,7 +371,9 @@ class Model:
 
     def handle(self) -> None:
         self.ask_for_more()
-        self.singly += [(record.partition, record.offset) for _, record in self.deliveries.take_singly(3)]
+        self.singly += [
+            (record.partition, record.offset) for record in (self.deliveries.take_singly(3) or (None, []))[1]
+        ]
 
     def finish_one(self) -> None:
         if self.singly:

@@ -101,3 +101,16 @@ async def test_a_failed_send_that_nobody_awaits_is_logged_once(caplog):
             await asyncio.sleep(5)
             [message] = [record.getMessage() for record in caplog.records if record.name == "logcluster.worker"]
             assert "1 record was not written to nope" in message
+
+
+def sends_nowhere(job: logcluster.Delivery[str]) -> None:
+    logcluster.worker.blocking_producer().send_nowait("in", b"result", partition=7)
+
+
+def test_a_job_fails_with_the_unchecked_send_of_another_client():
+    with InProcessCluster() as cluster:
+        cluster.create_topic("in")
+        with logcluster.sync.connect(cluster.bootstrap) as client, client.producer() as producer:
+            producer.send("in", b"a")
+        results = cluster.run_jobs(sends_nowhere, topic="in", group="g")
+    assert not results.succeeded and isinstance(results.failed[0].error, logcluster.RecordsLost)

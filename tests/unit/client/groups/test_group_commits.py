@@ -356,6 +356,9 @@ class FakeReader:
     def is_waiting(self) -> bool:
         return self.looks_to_come > 0
 
+    async def wait_until_idle(self) -> None:
+        pass
+
     async def look_again(self) -> None:
         self.looks_to_come -= 1
         self.done.append(("looked again", []))

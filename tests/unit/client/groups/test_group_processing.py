@@ -10,10 +10,14 @@ from typing import Any, cast
 import pytest
 from support.client.virtual_time import in_virtual_time
 
-from logcluster.client.fetching.deliveries import Item, SingleDeliveries
+from logcluster.client.fetching.deliveries import Deliveries
 from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.failures import ErrorAction, FailedRecord, FailedRecords, OnError
-from logcluster.client.group.processing import BATCH_RECORDS_MAX, RECORDS_PER_WORKER_MAX, Processing
+from logcluster.client.group.output_gate import OutputGate
+from logcluster.client.group.processing import BATCH_RECORDS_MAX, Processing
+from logcluster.client.group.scheduler import LANE_RECORDS_MAX
+from logcluster.client.handlers import HandlerRunner
+from logcluster.client.outputs import Outputs
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidRequest, NotEnoughReplicas
 from logcluster.runtime.clock import SystemClock
@@ -26,7 +30,9 @@ class FakeConsumer:
 
     def __init__(self, keys: list[bytes | None], *, batch: int = 20, ends: bool = True) -> None:
         self.state = PartitionState("t", 0, start="earliest")
-        self.deliveries = SingleDeliveries(lambda: None)
+        deliveries = Deliveries()
+        self.deliveries = deliveries.singly
+        self._gate = OutputGate(Outputs(), deliveries, commits_automatically=True, on_failed=lambda _: None)
         self.handed_out = 0
         self.skipped: list[None] = []
         self.letters: list[tuple[int, str, int]] = []
@@ -36,9 +42,17 @@ class FakeConsumer:
         self._batch = batch
         self._ends = ends
 
-    async def take(self, max_records: int) -> list[Item] | None:
+    def set_full(self, state, is_full):
+        state.is_full = is_full
+
+    def turn_if_due(self):
+        return None
+
+    async def take_singly(self, max_records):
         self.asked_for.append(max_records)
         await asyncio.sleep(0)
+        while self.state.is_full:
+            await asyncio.sleep(0.1)
         offsets = range(self.handed_out, min(len(self._keys), self.handed_out + self._batch))
         if not offsets and not self._ends:
             await asyncio.Event().wait()
@@ -47,7 +61,7 @@ class FakeConsumer:
         self.handed_out = offsets.stop
         for offset in offsets:
             self.deliveries.delivered(self.state, offset)
-        return [(self.state, ConsumerRecord("t", 0, offset, 0, self._keys[offset], b"", ())) for offset in offsets]
+        return self.state, [ConsumerRecord("t", 0, offset, 0, self._keys[offset], b"", ()) for offset in offsets]
 
     async def process(
         self, handler: Callable[[ConsumerRecord], Any], *, concurrency: int, on_error: OnError = "stop"
@@ -59,7 +73,17 @@ class FakeConsumer:
             on_skipped=lambda: self.skipped.append(None),
             send_letter=self.send_letter,
         )
-        await Processing(handler, self.deliveries, concurrency=concurrency, failed=failed).run(self.take)
+        runner = HandlerRunner(handler, concurrency=concurrency)
+        self.processing = Processing(
+            handler,
+            self,
+            deliveries=self.deliveries,
+            gate=self._gate,
+            concurrency=concurrency,
+            failed=failed,
+            runner=runner,
+        )
+        await self.processing.run()
 
     async def send_letter(self, record: ConsumerRecord, error: Exception, attempts: int) -> None:
         await asyncio.sleep(0.1)
@@ -134,11 +158,16 @@ async def test_a_slow_record_holds_up_the_commit_and_its_own_key_only() -> None:
 
 
 @in_virtual_time
-async def test_a_worker_whose_queue_is_full_stops_the_reading() -> None:
-    consumer = FakeConsumer([b"one"] * 1_000, ends=False)
-    processing = asyncio.ensure_future(consumer.process(lambda _: asyncio.sleep(10_000), concurrency=4))
+async def test_a_stuck_key_stops_the_reading_of_its_partition_with_a_warning(caplog) -> None:
+    consumer = FakeConsumer([b"one"] * 3 * LANE_RECORDS_MAX, ends=False)
+    go_on = asyncio.Event()
+    processing = asyncio.ensure_future(consumer.process(lambda _: go_on.wait(), concurrency=4))
+    await asyncio.sleep(60)
+    assert consumer.handed_out == LANE_RECORDS_MAX
+    assert caplog.text.count("the oldest is topic 't', partition 0, offset 0") == 1
+    go_on.set()
     await asyncio.sleep(1)
-    assert RECORDS_PER_WORKER_MAX < consumer.handed_out <= RECORDS_PER_WORKER_MAX + 2 * 20
+    assert consumer.handed_out == 3 * LANE_RECORDS_MAX and consumer.first() is None
     processing.cancel()
 
 
@@ -155,10 +184,10 @@ async def test_the_end_waits_for_every_handler() -> None:
     assert sorted(done) == [0, 1, 2]
 
 
-@pytest.mark.parametrize("place", ["while reading", "while a queue is full", "at the end"])
+@pytest.mark.parametrize("place", ["while reading", "with a backlog", "at the end"])
 @in_virtual_time
 async def test_the_first_failure_ends_everything_and_what_was_not_handled_stays_unfinished(place: str) -> None:
-    bad = 500 if place == "while a queue is full" else 3
+    bad = 500 if place == "with a backlog" else 3
     keys: list[bytes | None] = [*[b"good"] * 3, *[b"bad"] * bad]
     consumer = FakeConsumer(keys, ends=place == "at the end")
     cancelled: list[int] = []
@@ -268,6 +297,20 @@ async def test_a_record_that_is_tried_again_waits_longer_each_time_and_keeps_the
     assert 6.3 <= asyncio.get_running_loop().time() - begun <= 13
 
 
+@pytest.mark.parametrize(("concurrency", "expected"), [(1, [2, 0, 1]), (2, [1, 2, 0])])
+@in_virtual_time
+async def test_a_retry_keeps_the_order_of_keyless_records_only_with_one_handler(concurrency, expected) -> None:
+    handled, failures = [], [ZeroDivisionError()]
+
+    async def handle(record: ConsumerRecord) -> None:
+        if failures:
+            raise failures.pop()
+        handled.append(record.offset)
+
+    await FakeConsumer([None, None, b"key"]).process(handle, concurrency=concurrency, on_error="retry")
+    assert handled == expected
+
+
 @in_virtual_time
 async def test_a_record_becomes_a_dead_letter_and_counts_as_done_when_that_is_written() -> None:
     consumer = FakeConsumer([b"good", b"bad", b"good"])
@@ -331,7 +374,7 @@ async def test_a_partition_that_ends_is_finished_up_to_the_last_record_that_was_
 
     processing = asyncio.ensure_future(consumer.process(handle, concurrency=8))
     await asyncio.sleep(4)  # the second quick one, offset 4, is in hand
-    consumer.deliveries.finish(consumer.state)
+    consumer.processing.end(consumer.state, fill_ms=60_000)
     assert consumer.deliveries.is_busy(consumer.state)
     await asyncio.sleep(100)
     assert handled == [2, 4, 0, 1, 3], "all that lies before it, and nothing above"
@@ -346,7 +389,7 @@ async def test_a_record_that_fails_is_not_tried_again_at_the_end_of_its_partitio
     handled: list[int] = []
     processing = asyncio.ensure_future(consumer.process(failing_times(99, handled), concurrency=8, on_error="retry"))
     await asyncio.sleep(60)
-    consumer.deliveries.finish(consumer.state)
+    consumer.processing.end(consumer.state, fill_ms=60_000)
     await asyncio.sleep(1)
     assert handled == [2] and consumer.first() == 0
     assert not consumer.deliveries.is_busy(consumer.state)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, cast
+from collections.abc import Awaitable, Callable
+from typing import cast
+from unittest.mock import AsyncMock
 
 import pytest
 from support.client.fake_cluster import FakeCluster
@@ -19,22 +20,10 @@ from support.client.trace_reading import (
     user_tracer,
 )
 
-from logcluster.client.fetching.deliveries import Deliveries
 from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.record_columns import RecordColumns
 from logcluster.client.records import ConsumerRecord
-
-
-class Delivered:
-    """Gives a group consumer records, instead of a cluster."""
-
-    def __init__(self, deliveries: Deliveries, records: Sequence[ConsumerRecord]) -> None:
-        self.deliveries = deliveries
-        deliveries.buffer(PartitionState("t", 0, start="earliest"), RecordColumns.of("t", 0, records), len(records))
-
-    async def take_singly(self, max_records: int) -> Any:
-        return self.deliveries.take_singly(max_records) or None
 
 
 async def process(traces: bool, handler: Callable[[ConsumerRecord], Awaitable[object]]) -> None:
@@ -42,7 +31,8 @@ async def process(traces: bool, handler: Callable[[ConsumerRecord], Awaitable[ob
     records = [record_of([("traceparent", PARENT)], offset=offset) for offset in range(4)]
     async with cluster.client(traces=traces) as client:
         consumer = cast(GroupConsumer, client.consumer("t", group="billing"))
-        consumer._take_singly = Delivered(consumer._deliveries, records).take_singly  # type: ignore[method-assign]
+        consumer._deliveries.buffer(PartitionState("t", 0, start="earliest"), RecordColumns.of("t", 0, records), 4)
+        consumer._load = AsyncMock(return_value=False)
         await consumer.process(handler, concurrency=3)
 
 

@@ -293,7 +293,7 @@ async def test_records_of_one_request_have_their_own_results_and_unchecked_failu
         with pytest.raises(RecordsLost, match="2 records were not written to t-7"):
             async with client.producer() as producer:
                 futures = {value: producer.send_nowait("t", value, partition=to, delay_ms=5) for value, to in records}
-                await producer.flush()
+                await producer._drain()
                 assert isinstance(futures[b"bad"].exception(), errors.InvalidRecord)
                 assert isinstance(futures[b"y"].exception(), errors.UnknownTopicOrPartition)
                 assert producer.buffered_size_bytes == 0
@@ -317,7 +317,8 @@ async def test_a_rejection_after_a_lost_response_is_not_definite() -> None:
     cluster.after = after
     async with cluster.client() as client, client.producer() as producer:
         futures = [producer.send_nowait("t", b"v", delay_ms=5) for _ in range(2)]
-        await producer.flush()
+        with pytest.raises(RecordsLost):
+            await producer.flush()
         assert [error.definite for future in futures if (error := future.exception())] == [False, False]
     assert cluster.requests == [2, 2, 1, 1]
 

@@ -331,6 +331,7 @@ async def test_from_the_first_transaction_on_nothing_else_commits() -> None:
 async def test_before_the_first_transaction_the_consumer_commits_as_ever() -> None:
     async with scene(auto_commit_interval_ms=1) as played:
         assert len(await played.consumer.read(3)) == 3
+        await played.consumer.read(1)
     assert [place.offset for place in played.group.plain_commits[-1].values()] == [3]
 
 
