@@ -75,7 +75,10 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
         self, request: pb.OpenQueueSessionRequest, context: Context
     ) -> AsyncIterator[pb.OpenQueueSessionResponse]:
         """Let a worker take part for as long as the stream lasts. Cancellation: the worker is lost."""
-        worker = self._requests.worker(caller_of(context), request.group, request.session_id)
+        caller = caller_of(context)
+        if request.process:  # a session's client id is only displayed; quotas apply to the calls that take records
+            caller = caller._replace(client_id=f"{caller.client_id}@{request.process:.255}")
+        worker = self._requests.worker(caller, request.group, request.session_id)
         held = (
             (
                 TopicId(item.topic_id) if item.topic_id else item.topic,

@@ -95,11 +95,22 @@ class FakeDelivery(Delivery[Value_co, Key_co]):
         return self._settle(ACCEPT)
 
     def nack(self, *, delay_ms: int | None = None, error: str = "", reason: str = "") -> Any:
-        """See `Delivery.nack`."""
+        """See `Delivery.nack`.
+
+        Args:
+            delay_ms: Kept as `delay_ms`.
+            error: Kept as `error`.
+            reason: Kept as `reason`.
+        """
         return self._settle(released(delay_ms, error, reason))
 
     def reject(self, *, error: str = "", reason: str = "") -> Any:
-        """See `Delivery.reject`."""
+        """See `Delivery.reject`.
+
+        Args:
+            error: Kept as `error`.
+            reason: Kept as `reason`.
+        """
         return self._settle(rejected(error, reason))
 
     def renew(self) -> Any:

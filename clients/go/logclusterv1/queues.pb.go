@@ -203,7 +203,10 @@ type OpenQueueSessionRequest struct {
 	// without counting as failures. Other partitions are not affected.
 	Held []*HeldRecords `protobuf:"bytes,5,rep,name=held,proto3" json:"held,omitempty"`
 	// The worker fails deliveries that take too long, so its long ones are not reported to operators.
-	HasTimeLimit  bool `protobuf:"varint,6,opt,name=has_time_limit,json=hasTimeLimit,proto3" json:"has_time_limit,omitempty"`
+	HasTimeLimit bool `protobuf:"varint,6,opt,name=has_time_limit,json=hasTimeLimit,proto3" json:"has_time_limit,omitempty"`
+	// Names the process for operators, for example "HOST:PID". It is shown after the client ID and an
+	// "@", and cut to 255 characters.
+	Process       string `protobuf:"bytes,7,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -278,6 +281,13 @@ func (x *OpenQueueSessionRequest) GetHasTimeLimit() bool {
 		return x.HasTimeLimit
 	}
 	return false
+}
+
+func (x *OpenQueueSessionRequest) GetProcess() string {
+	if x != nil {
+		return x.Process
+	}
+	return ""
 }
 
 type HeldRecords struct {
@@ -2673,7 +2683,7 @@ var File_logcluster_v1_queues_proto protoreflect.FileDescriptor
 
 const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x1alogcluster/v1/queues.proto\x12\rlogcluster.v1\x1a\x18logcluster/v1/data.proto\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\x1a logcluster/v1/transactions.proto\"\xed\x01\n" +
+	"\x1alogcluster/v1/queues.proto\x12\rlogcluster.v1\x1a\x18logcluster/v1/data.proto\x1a\x1alogcluster/v1/errors.proto\x1a\x1alogcluster/v1/record.proto\x1a logcluster/v1/transactions.proto\"\x87\x02\n" +
 	"\x17OpenQueueSessionRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x16\n" +
 	"\x06topics\x18\x02 \x03(\tR\x06topics\x12\x1d\n" +
@@ -2681,7 +2691,8 @@ const file_logcluster_v1_queues_proto_rawDesc = "" +
 	"session_id\x18\x03 \x01(\tR\tsessionId\x12/\n" +
 	"\x05order\x18\x04 \x01(\x0e2\x19.logcluster.v1.QueueOrderR\x05order\x12.\n" +
 	"\x04held\x18\x05 \x03(\v2\x1a.logcluster.v1.HeldRecordsR\x04held\x12$\n" +
-	"\x0ehas_time_limit\x18\x06 \x01(\bR\fhasTimeLimit\"\x8e\x01\n" +
+	"\x0ehas_time_limit\x18\x06 \x01(\bR\fhasTimeLimit\x12\x18\n" +
+	"\aprocess\x18\a \x01(\tR\aprocess\"\x8e\x01\n" +
 	"\vHeldRecords\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x19\n" +

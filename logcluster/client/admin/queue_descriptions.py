@@ -83,7 +83,7 @@ class QueueSessionFacts:
     session_id: str
     """The id by which the brokers know the worker."""
     client_id: str
-    """The client id, or the process of a Go, TypeScript or Java worker."""
+    """The client id, which for Python is `PROGRAM@HOST:PID`, or the process of a Go, TypeScript or Java worker."""
     host: str
     """The address of the worker."""
     order: str

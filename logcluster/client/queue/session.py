@@ -180,6 +180,7 @@ class Session:
             topics=self._options.topics,
             session_id=self._session_id,
             order=self._options.order,
+            process=self._context.process_name,
             has_time_limit=self._options.has_own_time_limit or self._options.processing_timeout_ms is not None,
         )
         for place in places:

@@ -114,6 +114,7 @@ class OpenQueueSessionRequest(_message.Message):
     ORDER_FIELD_NUMBER: _builtins.int
     HELD_FIELD_NUMBER: _builtins.int
     HAS_TIME_LIMIT_FIELD_NUMBER: _builtins.int
+    PROCESS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     session_id: _builtins.str
     """A UUID that the worker generates and uses with all brokers."""
@@ -121,6 +122,10 @@ class OpenQueueSessionRequest(_message.Message):
     """All workers of a queue must request the same order."""
     has_time_limit: _builtins.bool
     """The worker fails deliveries that take too long, so its long ones are not reported to operators."""
+    process: _builtins.str
+    """Names the process for operators, for example "HOST:PID". It is shown after the client ID and an
+    "@", and cut to 255 characters.
+    """
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -139,10 +144,11 @@ class OpenQueueSessionRequest(_message.Message):
         order: Global___QueueOrder.ValueType = ...,
         held: _abc.Iterable[Global___HeldRecords] | None = ...,
         has_time_limit: _builtins.bool = ...,
+        process: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "has_time_limit", b"has_time_limit", "held", b"held", "order", b"order", "session_id", b"session_id", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "has_time_limit", b"has_time_limit", "held", b"held", "order", b"order", "process", b"process", "session_id", b"session_id", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
