@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import random
-import socket
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
@@ -17,6 +15,7 @@ from logcluster.client.open_producers import OpenProducers
 from logcluster.client.origin import Origin
 from logcluster.client.outputs import Outputs
 from logcluster.client.retry import RetryPolicy
+from logcluster.rpc.callers import process_name
 from logcluster.runtime.background_loop import BackgroundLoop
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.turn_end import TurnEnd
@@ -77,7 +76,7 @@ class Context:
 
     @property
     def process_name(self) -> str:
-        return f"{socket.gethostname():.200}:{os.getpid()}" if self.options.names_process else ""
+        return process_name() if self.options.names_process else ""
 
     def cluster_time_ms(self) -> int:
         """The time by which delays and times to live are stamped."""

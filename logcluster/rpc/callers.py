@@ -7,6 +7,8 @@ own version to it. A lane client sends it with the first call of a connection.
 from __future__ import annotations
 
 import hashlib
+import os
+import socket
 import sys
 from collections.abc import Iterable
 from contextvars import ContextVar
@@ -63,6 +65,11 @@ def client_id_in(metadata: Iterable[tuple[str, str | bytes]]) -> str:
             client_id = "" if value.startswith(_GRPC_WORDS) else value.partition(f" {_GRPC_WORDS}")[0]
             return client_id[:CLIENT_ID_LENGTH_MAX]
     return ""
+
+
+def process_name() -> str:
+    """This process as `HOST:PID`."""
+    return f"{socket.gethostname():.200}:{os.getpid()}"
 
 
 def program_name() -> str:

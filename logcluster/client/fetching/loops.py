@@ -21,7 +21,10 @@ def _instruction(depth: int) -> str:
         frame = sys._getframe(depth + 1)
     except ValueError:
         return ""
-    return opname[frame.f_code.co_code[frame.f_lasti]]
+    code, position = frame.f_code.co_code, frame.f_lasti
+    while position > 0 and opname[code[position]] == "CACHE":  # a specialized instruction may stop at its inline cache
+        position -= 2
+    return opname[code[position]]
 
 
 def is_stepped_by_loop() -> bool:
