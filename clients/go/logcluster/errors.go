@@ -29,6 +29,7 @@ const (
 	ErrInvalidConfig           ErrorName = "InvalidConfig"
 	ErrInvalidRecord           ErrorName = "InvalidRecord"
 	ErrInvalidRequest          ErrorName = "InvalidRequest"
+	ErrInvalidTimestamp        ErrorName = "InvalidTimestamp"
 	ErrLeaseExpired            ErrorName = "LeaseExpired"
 	ErrMessageTooLarge         ErrorName = "MessageTooLarge"
 	ErrNotReady                ErrorName = "NotReady"
@@ -51,7 +52,7 @@ var errorCodes = map[ErrorName]int{
 	ErrAuthenticationFailed: 58, ErrBrokerNotAvailable: 8, ErrClosed: 1001, ErrDisconnected: 13,
 	ErrInvalidConfig: 40, ErrInvalidRecord: 87, ErrInvalidRequest: 42, ErrLeaseExpired: 1131,
 	ErrMessageTooLarge: 10, ErrRequestTimedOut: 7, ErrUndecodableRecord: 1070, ErrUnsupportedVersion: 35,
-	ErrCorruptMessage: 2, ErrOverloaded: 89, ErrUnknownTopicOrPartition: 3,
+	ErrCorruptMessage: 2, ErrInvalidTimestamp: 32, ErrOverloaded: 89, ErrUnknownTopicOrPartition: 3,
 }
 
 // An Error is a failure reported by a broker or by this package.

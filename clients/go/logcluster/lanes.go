@@ -13,6 +13,7 @@ const (
 	bufferBytes       = 32 << 20
 	recordOverhead    = 128 // the memory of a buffered record besides its data
 	maxRequestBatches = 1_000
+	maxBatchHeaders   = 1_000_000
 	// These limit a batch of delayed records, or of records with message IDs.
 	maxSpecialRecords, maxSpecialHeaders = 1_000, 16_000
 	// The records of a batch time out together, so it stays open only briefly.
@@ -197,7 +198,7 @@ func (q *lanes) fits(b *batch, kind batchKind, r *outgoing) bool {
 		r.timestampDelta = time.Now().UnixMilli() - b.baseMs
 	}
 	isSpecial := kind.hasIDs || r.deliverAtMs != 0
-	b.sealed = b.sealed || b.kind != kind ||
+	b.sealed = b.sealed || b.kind != kind || b.headers+len(r.headers) > maxBatchHeaders ||
 		len(b.data)+r.size() > int(min(q.layout.MaxBatchBytes, q.layout.MaxRequestBytes)) ||
 		isSpecial && (len(b.results) == maxSpecialRecords || b.headers+len(r.headers) > maxSpecialHeaders)
 	return !b.sealed

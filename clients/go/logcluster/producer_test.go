@@ -102,7 +102,7 @@ func TestProducer(t *testing.T) {
 		b.is(p.Close(), nil)
 	})
 
-	scenario(t, "keeps an unknown outcome, and continues with a replaced topic", func(b *broker) {
+	scenario(t, "keeps an unknown outcome for all concurrent flushes", func(b *broker) {
 		p := b.producer()
 		p.Send(ctx, invalidRecord)
 		p.Send(ctx, keyed("a"))
@@ -114,8 +114,8 @@ func TestProducer(t *testing.T) {
 			b.equal(b.is(<-flushed, logcluster.ErrUnknownTopicID).Definite, false)
 		}
 		p.Send(ctx, keyed("b"))
-		b.answerOpen()
-		b.expectSend("0:b").answer(stored(0))
+		b.expectSend("0:b+1").answer(misrouted)
+		b.expectSend("0:b@m").answer(stored(0))
 		b.is(p.Close(), nil)
 	})
 
@@ -131,8 +131,9 @@ func TestProducer(t *testing.T) {
 			logcluster.ErrMessageTooLarge:         {{Key: []byte{}, Value: strings.Repeat("x", 5<<20)}},
 			logcluster.ErrUnknownTopicOrPartition: {pinned("a", 2), pinned("a", -1)},
 			logcluster.ErrInvalidRecord: {
-				invalidRecord, {}, {Key: []byte{}, Timestamp: time.UnixMilli(-1)}, {Key: []byte{}, MessageID: "m", Tombstone: true},
+				invalidRecord, {}, {Key: []byte{}, MessageID: "m", Tombstone: true},
 			},
+			logcluster.ErrInvalidTimestamp: {{Timestamp: time.UnixMilli(-1)}, {Timestamp: time.Now(), Delay: 1}},
 			logcluster.ErrInvalidRequest: {
 				{TTL: -1}, {Delay: 9_000 * time.Hour}, {MessageID: "m", Delay: 1}, {MessageID: strings.Repeat("m", 513)},
 			},

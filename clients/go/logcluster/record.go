@@ -117,7 +117,9 @@ func (r *Record[T]) validate() *Error {
 	}
 	switch timed := !r.Timestamp.IsZero(); {
 	case timed && r.Timestamp.UnixMilli() < 0:
-		return refusal(ErrInvalidRecord, "the timestamp %v is before 1970", r.Timestamp)
+		return refusal(ErrInvalidTimestamp, "the timestamp %v is before 1970", r.Timestamp)
+	case timed && (r.Delay > 0 || r.MessageID != ""):
+		return refusal(ErrInvalidTimestamp, "a record with a Delay or a MessageID cannot have a Timestamp")
 	case r.TTL < 0:
 		return refusal(ErrInvalidRequest, "the TTL must not be negative, but is %v", r.TTL)
 	case r.Delay > maxDelay:
@@ -126,8 +128,8 @@ func (r *Record[T]) validate() *Error {
 		return nil
 	case len(r.MessageID) > maxMessageIDBytes || !utf8.ValidString(r.MessageID):
 		return refusal(ErrInvalidRequest, "a MessageID must be UTF-8, and have at most %d bytes", maxMessageIDBytes)
-	case r.Delay > 0 || timed:
-		return refusal(ErrInvalidRequest, "a record with a MessageID cannot have a Delay or a Timestamp")
+	case r.Delay > 0:
+		return refusal(ErrInvalidRequest, "a record with a MessageID cannot have a Delay")
 	case r.Tombstone:
 		return refusal(ErrInvalidRecord, "a tombstone cannot have a MessageID")
 	}

@@ -17,14 +17,13 @@ const refreshInterval = time.Second
 type sender struct {
 	client          *Client
 	topic           string
+	token           []byte
 	fresh, repeated signal // wake the two callers
 	busy            signal // wakes the timekeeper
 	stop            context.CancelFunc
 
 	mu monitor
 	lanes
-	token       []byte
-	isReplaced  bool // the token belongs to a deleted topic of this name
 	notBefore   time.Time
 	refreshedAt time.Time
 	refreshing  bool
@@ -157,20 +156,17 @@ func (s *sender) close() error {
 // keepSending has one call in flight whenever there are batches of its kind.
 func (s *sender) keepSending(ctx context.Context, wake signal, again bool) {
 	for op := s.client.newOperation(ctx, forever); ctx.Err() == nil; {
-		s.mu.Lock()
 		request := &pb.SendBatchesRequest{Topic: s.topic, Token: s.token}
-		throttle, mustReopen := time.Until(s.notBefore), !again && s.isReplaced && len(s.active) > 0
 		var batches []*batch
-		if throttle <= 0 && (again || !s.isReplaced) {
+		s.mu.Lock()
+		throttle := time.Until(s.notBefore)
+		if throttle <= 0 {
 			batches, request.Batches = s.take(again)
 		}
-		mustReopen = mustReopen && !s.hasSentBatches()
 		s.mu.Unlock()
 		switch {
 		case throttle > 0:
 			sleep(ctx, throttle)
-		case mustReopen:
-			s.reopen(ctx)
 		case batches != nil:
 			s.call(op, request, batches, again)
 		default:
@@ -193,65 +189,24 @@ func (s *sender) call(op *operation, request *pb.SendBatchesRequest, batches []*
 	if err == nil && (len(response.Results) != len(batches) || !isUsable(response.Layout)) {
 		obstacle = refusal(ErrUnsupportedVersion, "the broker's response is malformed").withDefinite(false)
 	}
-	hasProgressed := false
-	s.mu.Lock()
-	if obstacle == nil {
-		s.adopt(response.Layout)
-		if response.ThrottleMs > 0 {
-			s.notBefore = time.Now().Add(fromMillis(response.ThrottleMs))
+	var hasProgressed bool
+	s.mu.update(func() {
+		if obstacle == nil {
+			op.patience = minPatience
+			hasProgressed, obstacle = s.applyResponse(batches, response)
+		} else {
+			hasProgressed = s.applyFailure(batches, obstacle)
 		}
+		s.changed()
+	})
+	if obstacle != nil && !obstacle.isFinal() {
+		s.client.warnOfRetry(obstacle)
 	}
-	for i, b := range batches {
-		if b.inFlight = false; b.lane.first() != b {
-			continue // it has timed out
-		} else if obstacle == nil {
-			hasProgressed = s.apply(b, response.Results[i]) || hasProgressed
-		} else if b.uncertain, b.lane.obstacle = b.uncertain || !obstacle.Definite, obstacle; obstacle.isFinal() {
-			s.abandon(b, obstacle)
-		}
-	}
-	s.changed()
-	s.mu.Unlock()
-	if obstacle == nil {
-		op.patience = minPatience
-	}
-	if hasProgressed || obstacle != nil && obstacle.isFinal() {
+	isHandedOver := !again && err == nil && obstacle != nil // to the other caller, as pending
+	if hasProgressed || isHandedOver {
 		op.backoff = 0
-	} else if obstacle != nil || again || len(response.Results) > 0 && isMisrouted(response.Results[0]) {
+	} else {
 		sleep(op.ctx, op.pauseAfter(cmp.Or(obstacle, errAgain)))
-	}
-	if waiting := cmp.Or(obstacle, pendingError(response)); waiting != nil && !waiting.isFinal() {
-		s.client.warnOfRetry(waiting)
-	}
-}
-
-func isMisrouted(result *pb.BatchResult) bool {
-	return result.Outcome == pb.BatchOutcome_BATCH_OUTCOME_MISROUTED
-}
-
-func pendingError(response *pb.SendBatchesResponse) *Error {
-	for _, result := range response.Results {
-		if result.Outcome == pb.BatchOutcome_BATCH_OUTCOME_PENDING && result.Error != nil {
-			return fromDetail(result.Error)
-		}
-	}
-	return nil
-}
-
-// reopen continues with the topic that has replaced a deleted one.
-func (s *sender) reopen(ctx context.Context) {
-	opened, err := s.open(ctx, s.client.config.Timeout)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	defer s.changed()
-	if e, ok := err.(*Error); ok {
-		s.abandonAll(e.withDefinite(true))
-	} else if err == nil {
-		s.token, s.isReplaced = opened.Token, false
-		s.adopt(opened.Layout)
-		for _, p := range s.partitions {
-			p.ordinary.token, p.ordinary.abandoned, p.delayed.token, p.delayed.abandoned = nil, 0, nil, 0
-		}
 	}
 }
 
@@ -259,7 +214,11 @@ func (s *sender) reopen(ctx context.Context) {
 func (s *sender) keepTime(ctx context.Context) {
 	defer s.mu.update(func() {
 		s.closed = true
-		s.abandonAll(errClientClosed)
+		for _, l := range s.active {
+			for b := l.first(); b != nil; b = l.first() {
+				s.abandon(b, errClientClosed)
+			}
+		}
 		s.prune()
 	})
 	for {
@@ -310,6 +269,33 @@ func (s *sender) changed() {
 	s.mu.broadcast()
 }
 
+// applyFailure follows a call without a response, and reports whether that is final.
+func (s *sender) applyFailure(batches []*batch, cause *Error) bool {
+	for _, b := range batches {
+		if b.inFlight = false; b.lane.first() != b {
+			continue // it has timed out
+		}
+		if b.uncertain, b.lane.obstacle = b.uncertain || !cause.Definite, cause; cause.isFinal() {
+			s.abandon(b, cause)
+		}
+	}
+	return cause.isFinal()
+}
+
+// applyResponse reports whether some records have an outcome, and what pending ones wait for.
+func (s *sender) applyResponse(batches []*batch, response *pb.SendBatchesResponse) (hasProgressed bool, obstacle *Error) {
+	if s.adopt(response.Layout); response.ThrottleMs > 0 {
+		s.notBefore = time.Now().Add(fromMillis(response.ThrottleMs))
+	}
+	for i, b := range batches {
+		if b.inFlight = false; b.lane.first() == b { // otherwise it has timed out
+			hasProgressed = s.apply(b, response.Results[i]) || hasProgressed
+			obstacle = cmp.Or(obstacle, b.lane.obstacle)
+		}
+	}
+	return hasProgressed, obstacle
+}
+
 // apply takes the result of a lane's first batch, and reports whether its records have an outcome.
 func (s *sender) apply(b *batch, result *pb.BatchResult) bool {
 	l, failure := b.lane, fromDetail(result.Error)
@@ -323,14 +309,13 @@ func (s *sender) apply(b *batch, result *pb.BatchResult) bool {
 	isStored := result.Outcome == pb.BatchOutcome_BATCH_OUTCOME_STORED
 	failure.Definite = failure.Definite && !b.uncertain
 	// A batch that was formed for other limits of the topic may hold records that meet the new ones.
-	if isMisrouted(result) || !isStored && failure.Definite && !sameRules(s.routing, s.layout) {
+	if result.Outcome == pb.BatchOutcome_BATCH_OUTCOME_MISROUTED || !isStored && failure.Definite && !sameRules(s.routing, s.layout) {
 		b.sent, b.uncertain, s.misrouted = false, false, true
 		return false
 	}
 	if l.progress = time.Now(); isStored {
 		s.confirm(b, result)
 	} else {
-		s.isReplaced = s.isReplaced || failure.Name == ErrUnknownTopicID
 		s.fail(failure, b.results...)
 	}
 	s.remove(b)
@@ -362,18 +347,9 @@ func (s *sender) abandon(b *batch, cause *Error) {
 	if b.sent {
 		b.lane.abandoned++
 	}
-	s.isReplaced = s.isReplaced || cause.Name == ErrUnknownTopicID
 	s.fail(cause.withDefinite(!b.uncertain && !b.inFlight), b.results...)
 	s.remove(b)
 	publish(b.results...)
-}
-
-func (s *sender) abandonAll(cause *Error) {
-	for _, l := range s.active {
-		for b := l.first(); b != nil; b = l.first() {
-			s.abandon(b, cause)
-		}
-	}
 }
 
 func (s *sender) fail(err error, results ...*Result) {
