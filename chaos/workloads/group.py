@@ -102,6 +102,8 @@ class GroupWorker(Worker):
                         await consumer.commit()
                     except LogClusterError:
                         continue  # The recorder has written it; what was refused is another member's.
+            consumer.stop()
+            await consumer.read(1)  # acknowledges the last records
 
     async def _handle(self) -> None:
         options = self.options

@@ -119,6 +119,8 @@ class GroupActor(Actor):
                     self.ledger.count("group-commit", "ok")
                 except LogClusterError as error:
                     self.ledger.count("group-commit", type(error).__name__)
+        consumer.stop()
+        await consumer.read(1)  # acknowledges the last records
 
     def _watch_losses(self, consumer: GroupConsumer) -> None:
         lost = consumer._assignment.lost

@@ -23,6 +23,8 @@ class PythonMemberActor(BookActor):
                 records = await consumer.read(20, timeout_ms=POLL_MS)
                 await self.handle()
                 self.note_acknowledged(Place(record.partition, record.offset) for record in records)
+            consumer.stop()
+            await consumer.read(1)  # acknowledges the last records
         await self.rest(process, self.pause_ms(500))
 
 
