@@ -47,7 +47,8 @@ def java(*arguments):
 
 def test_unit_tests_pass(class_path):
     options = "--select-package=logcluster.test", "--fail-if-no-tests", "--disable-ansi-colors"
-    java("-cp", class_path, "org.junit.platform.console.ConsoleLauncher", "execute", *options)
+    vectors = f"-Dvectors={ROOT / 'clients/testdata/vectors.json'}"
+    java(vectors, "-cp", class_path, "org.junit.platform.console.ConsoleLauncher", "execute", *options)
 
 
 def test_the_library_compiles_without_warnings(class_path, tmp_path):

@@ -1,27 +1,36 @@
 package logcluster.client;
 
 import static java.lang.System.Logger.Level.WARNING;
-import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Objects.requireNonNull;
+import static java.util.stream.Collectors.joining;
 import static logcluster.v1.AuthenticationServiceGrpc.getWhoAmIMethod;
+import static logcluster.v1.MessagingServiceGrpc.getCreateTopicMethod;
+import static logcluster.v1.MessagingServiceGrpc.getDescribeLagMethod;
+import static logcluster.v1.MessagingServiceGrpc.getDescribeTopicMethod;
 
 import com.google.protobuf.ByteString;
 import io.grpc.ChannelCredentials;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.TlsChannelCredentials;
-import java.net.URI;
+import java.net.InetAddress;
+import java.net.UnknownHostException;
+import java.nio.file.Path;
 import java.time.Duration;
-import java.util.Base64;
 import java.util.Deque;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentLinkedDeque;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
+import logcluster.v1.CreateTopicRequest;
+import logcluster.v1.DescribeLagRequest;
+import logcluster.v1.DescribeTopicRequest;
+import logcluster.v1.PartitionLag;
 import logcluster.v1.SubscribeOptions;
+import logcluster.v1.TopicInfo;
 import logcluster.v1.TransactRequest;
 import logcluster.v1.WhoAmIRequest;
 
@@ -32,26 +41,29 @@ import logcluster.v1.WhoAmIRequest;
 public final class Client implements AutoCloseable {
   static final System.Logger LOG = System.getLogger("logcluster.client");
   private static final Duration CONNECT = Duration.ofSeconds(5);
+  private static final Duration LAST_CALLS = Duration.ofSeconds(1);
   private static final int MAX_CHAINED_SENDS = 16;
 
   /** The failures of closing that {@link #close} has not thrown yet. */
   private final Deque<RuntimeException> failures = new ConcurrentLinkedDeque<>();
 
   /** What to close. Each removes itself, even if closing fails. */
-  final Deque<AutoCloseable> opened = new ConcurrentLinkedDeque<>();
+  final Deque<Resource> opened = new ConcurrentLinkedDeque<>();
 
   final Deque<ByteString> transactionTokens = new ConcurrentLinkedDeque<>();
+  final Sends sends = new Sends();
   final Connection connection;
+  final Propagator propagator;
   final Duration timeout;
   final String transactionalIdPrefix;
 
   private Client(Options options) {
     connection = new Connection(options);
+    propagator = options.propagator;
     timeout = options.timeout;
     transactionalIdPrefix = options.transactionalIdPrefix;
     try {
       verify();
-      connection.renewable = options.bearer;
     } catch (RuntimeException e) {
       connection.close();
       throw e;
@@ -80,10 +92,11 @@ public final class Client implements AutoCloseable {
   public static Client connect(String addresses, Consumer<Options> configure) {
     var options = new Options(addresses);
     configure.accept(options);
-    boolean safe = options.authorization == null || options.credentials != Options.PLAINTEXT;
+    boolean safe = !options.authenticates || options.transport != Options.PLAINTEXT;
     for (String address : options.addresses) {
       boolean valid =
-          address.matches("[^/]+:\\d{1,5}") && URI.create("//" + address).getPort() < 65_536;
+          address.matches("([\\w.-]+|\\[[\\w:.%]+]):\\d{1,5}")
+              && Integer.parseInt(address.substring(address.lastIndexOf(':') + 1)) < 65_536;
       require(valid, "expected host:port, but got '" + address + "'");
       boolean loopback = address.matches("(localhost|127(\\.\\d+){3}|\\[::1]):\\d+");
       require(safe || loopback, "credentials require TLS, except for a loopback address");
@@ -103,9 +116,15 @@ public final class Client implements AutoCloseable {
    */
   public <T> Subscription<T> subscribe(
       String topic, Codec<T> codec, Consumer<SubscribeOptions.Builder> configure) {
-    var options = SubscribeOptions.newBuilder().addTopics(topic);
+    return subscribe(topic, codec, AckMode.AUTOMATIC, configure);
+  }
+
+  /** Like {@link #subscribe(String, Codec, Consumer)}, and selects what acknowledges a record. */
+  public <T> Subscription<T> subscribe(
+      String topic, Codec<T> codec, AckMode mode, Consumer<SubscribeOptions.Builder> configure) {
+    var options = SubscribeOptions.newBuilder().addTopics(topic).setProcess(processName());
     configure.accept(options.setSubscriberId(UUID.randomUUID().toString()));
-    return new Subscription<>(this, options.build(), codec);
+    return new Subscription<>(this, options.setEncoded(true).build(), codec, requireNonNull(mode));
   }
 
   /** Starts a worker. Throws at once if the topic or a permission is missing. */
@@ -120,6 +139,30 @@ public final class Client implements AutoCloseable {
   }
 
   /**
+   * Creates a topic, and returns when it accepts records.
+   *
+   * @param configure sets the options, as in {@code t -> t.setPartitions(6).setExistOk(true)}
+   */
+  public TopicInfo createTopic(String name, Consumer<CreateTopicRequest.Builder> configure) {
+    var request = CreateTopicRequest.newBuilder().setName(name);
+    configure.accept(request);
+    var retry = retry();
+    return retry.call(getCreateTopicMethod(), () -> request.setIsRetry(retry.uncertain).build());
+  }
+
+  /** Returns a topic's partitions and settings. */
+  public TopicInfo describeTopic(String name) {
+    var request = DescribeTopicRequest.newBuilder().setName(name);
+    return retry().call(getDescribeTopicMethod(), request::build);
+  }
+
+  /** Returns how far a consumer group or a queue is behind in each partition. */
+  public List<PartitionLag> lag(String group) {
+    var request = DescribeLagRequest.newBuilder().setGroup(group);
+    return retry().call(getDescribeLagMethod(), request::build).getPartitionsList();
+  }
+
+  /**
    * Closes this client's workers, subscriptions and producers, and then its connection. In a
    * handler or a producer's callback, it returns without waiting, and leaves failures to the next
    * call.
@@ -128,21 +171,59 @@ public final class Client implements AutoCloseable {
    */
   @Override
   public void close() {
-    all(Worker.class).forEach(each -> each.stop());
-    if (opened.contains(Threads.CALLER.get())) {
-      Threads.POOL.execute(() -> shutDown(e -> LOG.log(WARNING, "Cannot close cleanly", e)));
-      return;
-    }
-    all(Subscription.class).forEach(each -> each.stop());
-    shutDown(
-        first -> {
-          failures.stream().skip(1).forEach(first::addSuppressed);
-          failures.clear();
-          throw first;
-        });
+    close(Threads.FOREVER);
   }
 
-  private void shutDown(Consumer<RuntimeException> onFailure) {
+  /**
+   * Like {@link #close()}, but waits only this long. It then interrupts the handlers, fails the
+   * unconfirmed sends, and takes up to a second more to give back jobs and commit.
+   *
+   * @throws LogClusterException {@code RequestTimedOut}, which says what is unconfirmed
+   */
+  public void close(Duration limit) {
+    all(Worker.class).forEach(each -> each.stop());
+    all(Subscription.class).forEach(each -> each.stop());
+    if (opened.contains(Threads.CALLER.get())) {
+      Threads.POOL.execute(
+          () -> {
+            shutDown(limit);
+            failures.stream().limit(1).forEach(e -> LOG.log(WARNING, "Cannot close cleanly", e));
+          });
+      return;
+    }
+    shutDown(limit);
+    var first = failures.poll();
+    if (first != null) {
+      for (var other = failures.poll(); other != null; other = failures.poll()) {
+        first.addSuppressed(other);
+      }
+      throw first;
+    }
+  }
+
+  private void shutDown(Duration limit) {
+    var closing = CompletableFuture.runAsync(this::closeAll, Threads.POOL);
+    if (completes(closing, limit)) {
+      return;
+    }
+    String unconfirmed =
+        opened.stream().map(Resource::abort).filter(text -> !text.isEmpty()).collect(joining(", "));
+    completes(closing, LAST_CALLS);
+    connection.close();
+    if (!unconfirmed.isEmpty()) {
+      failures.addFirst(Failure.TIMED_OUT.error("closed without confirming " + unconfirmed, null));
+    }
+  }
+
+  /** Ignores interrupts. */
+  private static boolean completes(CompletableFuture<Void> task, Duration limit) {
+    long nanos = TimeUnit.NANOSECONDS.convert(limit);
+    return task.thenApply(done -> true)
+        .completeOnTimeout(false, nanos, TimeUnit.NANOSECONDS)
+        .join();
+  }
+
+  private void closeAll() {
     synchronized (failures) {
       while (!opened.isEmpty()) {
         // Handlers and loops may use producers until they end.
@@ -152,9 +233,6 @@ public final class Client implements AutoCloseable {
         closeTogether(all(Producer.class));
       }
       connection.close();
-      if (!failures.isEmpty()) {
-        onFailure.accept(failures.peek());
-      }
     }
   }
 
@@ -168,17 +246,17 @@ public final class Client implements AutoCloseable {
     }
   }
 
-  private void closeTogether(Stream<? extends AutoCloseable> resources) {
+  private void closeTogether(Stream<? extends Resource> resources) {
     var closing =
         resources.map(each -> CompletableFuture.runAsync(() -> closeOne(each), Threads.POOL));
     closing.toList().forEach(CompletableFuture::join);
   }
 
-  private void closeOne(AutoCloseable resource) {
+  private void closeOne(Resource resource) {
     try {
       resource.close();
-    } catch (Exception e) {
-      failures.add(e instanceof RuntimeException error ? error : new CompletionException(e));
+    } catch (RuntimeException e) {
+      failures.add(e);
     }
   }
 
@@ -188,6 +266,23 @@ public final class Client implements AutoCloseable {
 
   Retry retry() {
     return new Retry(connection, timeout);
+  }
+
+  /** Returns HOST:PID, by which operators recognize a member or worker. */
+  static String processName() {
+    String host;
+    try {
+      host = InetAddress.getLocalHost().getHostName();
+    } catch (UnknownHostException e) {
+      host = System.getenv().getOrDefault("HOSTNAME", "unknown");
+    }
+    return host.substring(0, Math.min(host.length(), 200)) + ":" + ProcessHandle.current().pid();
+  }
+
+  /** Converts a time limit, of which zero means none. */
+  static long limitMs(Duration limit) {
+    require(!limit.isNegative(), "the time limit is negative");
+    return limit.isZero() ? 0 : Math.max(1, TimeUnit.MILLISECONDS.convert(limit));
   }
 
   static void require(boolean condition, String message) {
@@ -207,9 +302,10 @@ public final class Client implements AutoCloseable {
     private static final ChannelCredentials PLAINTEXT = InsecureChannelCredentials.create();
 
     final List<String> addresses;
-    ChannelCredentials credentials = PLAINTEXT;
-    Supplier<String> authorization;
-    boolean bearer;
+    ChannelCredentials transport = PLAINTEXT;
+    Credentials credentials = Credentials.none();
+    boolean authenticates;
+    Propagator propagator = Propagator.NONE;
     String clientId = "logcluster-java";
     String transactionalIdPrefix = "";
     Duration timeout = Duration.ofMinutes(2);
@@ -220,22 +316,39 @@ public final class Client implements AutoCloseable {
 
     /** Uses TLS, with the JVM's trust store unless the settings name CA certificates. */
     public Options tls(TlsChannelCredentials.Builder settings) {
-      credentials = settings.build();
+      transport = settings.build();
       return this;
     }
 
     /** Authenticates with a password. Requires TLS, except on this machine. */
     public Options user(String name, String password) {
-      byte[] pair = (name + ":" + requireNonNull(password, "the password is null")).getBytes(UTF_8);
-      authorization = () -> "Basic " + Base64.getEncoder().encodeToString(pair);
-      bearer = false;
-      return this;
+      return authenticate(Credentials.password(name, password));
+    }
+
+    /** Takes the password from the first line of a file, which may change at any time. */
+    public Options user(String name, Path passwordFile) {
+      return authenticate(Credentials.password(name, requireNonNull(passwordFile)));
+    }
+
+    /** Asks the provider for the password at each call, so it should cache. */
+    public Options user(String name, Supplier<String> passwordProvider) {
+      return authenticate(Credentials.password(name, requireNonNull(passwordProvider)));
     }
 
     /** Uses bearer tokens instead. The provider is asked for each call, so it should cache. */
     public Options token(Supplier<String> provider) {
-      authorization = () -> "Bearer " + provider.get().strip();
-      bearer = true;
+      return authenticate(Credentials.token(provider));
+    }
+
+    private Options authenticate(Credentials source) {
+      credentials = source;
+      authenticates = true;
+      return this;
+    }
+
+    /** Passes the trace context of each send on to the handler of its record. */
+    public Options propagator(Propagator propagator) {
+      this.propagator = requireNonNull(propagator);
       return this;
     }
 

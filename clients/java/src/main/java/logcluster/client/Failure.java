@@ -12,10 +12,15 @@ import logcluster.v1.ErrorDetail;
 
 /** The errors that the client raises itself, and the translation of gRPC statuses. */
 enum Failure {
-  NO_TOKEN(LogClusterException.AUTHENTICATION_FAILED, 58, true, true),
+  NO_CREDENTIALS(LogClusterException.AUTHENTICATION_FAILED, 58, true, true),
   UNREACHABLE("BrokerNotAvailable", 8, true, true),
   DISCONNECTED("Disconnected", 13, true, false),
   INVALID_RECORD("InvalidRecord", 87, false, true),
+  INVALID_REQUEST("InvalidRequest", 42, false, true),
+  INVALID_TIMESTAMP("InvalidTimestamp", 32, false, true),
+  NO_PARTITION(LogClusterException.UNKNOWN_TOPIC_OR_PARTITION, 3, true, true),
+  OVERLOADED("Overloaded", 89, true, false),
+  TIME_LIMIT(LogClusterException.TIME_LIMIT_EXCEEDED, -1, true, false),
   LEASE_EXPIRED(LogClusterException.LEASE_EXPIRED, 1131, false, true),
   TOO_LARGE(LogClusterException.MESSAGE_TOO_LARGE, 10, false, true),
   TIMED_OUT(LogClusterException.REQUEST_TIMED_OUT, 7, true, false),
@@ -32,6 +37,16 @@ enum Failure {
 
   LogClusterException error(String message, Throwable cause) {
     return new LogClusterException(template.toBuilder().setMessage(message).build(), cause);
+  }
+
+  boolean is(LogClusterException error) {
+    return error.name().equals(template.getName());
+  }
+
+  static LogClusterException oldBroker() {
+    return UNSUPPORTED
+        .error("the broker is too old for this library", null)
+        .withHint("Upgrade the brokers to 0.15 or later.");
   }
 
   /** The result has a cause unless it comes from a broker. */
@@ -55,13 +70,18 @@ enum Failure {
     Failure failure =
         switch (thrown.getStatus().getCode()) {
           case UNAVAILABLE -> cause instanceof ConnectException ? UNREACHABLE : DISCONNECTED;
-          case CANCELLED, INTERNAL, UNKNOWN, RESOURCE_EXHAUSTED -> DISCONNECTED;
+          case INTERNAL, UNKNOWN -> DISCONNECTED;
+          // This is how gRPC's server turns calls away when too many are waiting.
+          case CANCELLED, RESOURCE_EXHAUSTED -> OVERLOADED;
           case DEADLINE_EXCEEDED -> TIMED_OUT;
           case UNIMPLEMENTED -> UNSUPPORTED;
           default -> UNKNOWN;
         };
     var detail = failure.template.toBuilder().setMessage(address + ": " + cause.getMessage());
-    detail.setHint("Check the address, the TLS settings, and that the brokers run 0.14 or later.");
+    detail.setHint(
+        failure == OVERLOADED
+            ? "Reduce the request rate."
+            : "Check the address, the TLS settings, and that the brokers run 0.15 or later.");
     return new LogClusterException(detail.build(), thrown);
   }
 }

@@ -9,12 +9,16 @@ public final class LogClusterException extends RuntimeException {
   public static final String LEASE_EXPIRED = "LeaseExpired";
   public static final String MESSAGE_TOO_LARGE = "MessageTooLarge";
   public static final String REQUEST_TIMED_OUT = "RequestTimedOut";
+  public static final String TIME_LIMIT_EXCEEDED = "TimeLimitExceeded";
   public static final String UNDECODABLE_RECORD = "UndecodableRecord";
   public static final String UNKNOWN_TOPIC_OR_PARTITION = "UnknownTopicOrPartition";
 
   private static final long serialVersionUID = 1;
 
   private final ErrorDetail detail;
+
+  /** The send whose future has this instance, if an acknowledgement depends on it. */
+  private transient Sends.Send send;
 
   LogClusterException(ErrorDetail detail, Throwable cause) {
     super((detail.getName() + ": " + detail.getMessage() + "\n" + detail.getHint()).strip(), cause);
@@ -53,6 +57,24 @@ public final class LogClusterException extends RuntimeException {
 
   LogClusterException withDefinite(boolean definite) {
     return new LogClusterException(detail.toBuilder().setDefinite(definite).build(), getCause());
+  }
+
+  LogClusterException withHint(String hint) {
+    return new LogClusterException(detail.toBuilder().setHint(hint).build(), getCause());
+  }
+
+  /** Returns an instance that stands for the failure of this one send. */
+  LogClusterException of(Sends.Send failed) {
+    var own = copy();
+    own.send = failed;
+    return own;
+  }
+
+  /** Notes that the application has seen this failure. */
+  void take() {
+    if (send != null) {
+      send.take();
+    }
   }
 
   LogClusterException retriableAfter(int delayMs) {

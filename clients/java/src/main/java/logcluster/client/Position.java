@@ -1,4 +1,14 @@
 package logcluster.client;
 
-/** Where a record is stored. The offset of a delayed record is -1. */
-public record Position(int partition, long offset) {}
+/**
+ * Where a record is stored.
+ *
+ * @param offset -1 for a delayed record
+ * @param isDuplicate whether its message ID was stored before, at this offset
+ */
+public record Position(int partition, long offset, boolean isDuplicate) {
+  /** The position of a record that is not a duplicate. */
+  public Position(int partition, long offset) {
+    this(partition, offset, false);
+  }
+}

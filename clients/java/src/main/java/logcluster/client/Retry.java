@@ -11,8 +11,9 @@ import io.grpc.StatusRuntimeException;
 import io.grpc.stub.ClientCalls;
 import java.time.Duration;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.function.Function;
 import java.util.function.Supplier;
+import logcluster.v1.ReceiveRequest;
+import logcluster.v1.SettleRequest;
 
 /** The attempts of one operation. */
 final class Retry {
@@ -21,52 +22,70 @@ final class Retry {
   long attemptMs = ATTEMPT_MS;
   boolean repeated;
 
+  /** Whether an earlier attempt may have had an effect. */
+  boolean uncertain;
+
   private final Connection connection;
   private final Deadline deadline;
   private Deadline nextWarning = Deadline.after(5, SECONDS);
   private long backoffMs = 10;
-  private boolean uncertain;
 
   Retry(Connection connection, Duration timeout) {
     this.connection = connection;
     this.deadline = Threads.after(timeout);
   }
 
-  /** Repeats an attempt until it succeeds, its error is permanent, or the time is up. */
-  <R> R run(Function<Retry, R> attempt) {
+  /** Repeats a call until it succeeds, its error is permanent, or the time is up. */
+  <Q, R> R call(MethodDescriptor<Q, R> method, Supplier<Q> request) {
     for (repeated = uncertain = false; ; repeated = true) {
-      Threads.checkInterrupt();
-      // The last attempt gets an extra second, in which the broker can report why it has failed.
-      attemptMs = Math.min(attemptMs, remainingMs() + 1_000L);
-      var halfway = Deadline.after(attemptMs / 2, MILLISECONDS);
       try {
-        return attempt.apply(this);
+        return callOnce(method, request.get(), deadline);
       } catch (LogClusterException e) {
         uncertain |= !e.isDefinite();
-        // The broker has already waited for an unknown topic.
-        if (!e.isRetriable() || e.name().startsWith("UnknownTopic")) {
+        if (!isWorthwhile(e)) {
           throw qualify(e);
         }
-        attemptMs = halfway.isExpired() ? Math.min(2 * attemptMs, 30_000) : attemptMs;
         backOff(qualify(e));
       }
     }
   }
 
-  /** Repeats a unary call, with a request that is built for each attempt. */
-  <Q, R> R call(MethodDescriptor<Q, R> method, Supplier<Q> request) {
-    return run(retry -> callOnce(method, request.get()));
+  /** Makes one attempt, which lasts until a second after the limit at most. */
+  <Q, R> R callOnce(MethodDescriptor<Q, R> method, Q request, Deadline limit) {
+    Threads.checkInterrupt();
+    // A worker bounds its own calls, and would lose its leases while it waits behind others.
+    return request instanceof SettleRequest || request instanceof ReceiveRequest
+        ? invoke(method, request, limit)
+        : connection.inSlot(limit, () -> invoke(method, request, limit));
   }
 
-  private <Q, R> R callOnce(MethodDescriptor<Q, R> method, Q request) {
-    var channel = connection.channel();
-    var options = CallOptions.DEFAULT.withDeadlineAfter(attemptMs, MILLISECONDS);
+  private <Q, R> R invoke(MethodDescriptor<Q, R> method, Q request, Deadline limit) {
+    var attempt = connection.attempt();
+    // The last attempt gets an extra second, in which the broker can report why it has failed.
+    long allowedMs = Math.min(attemptMs, Math.max(0, limit.timeRemaining(MILLISECONDS)) + 1_000);
+    var halfway = Deadline.after(allowedMs / 2, MILLISECONDS);
+    var options = CallOptions.DEFAULT.withDeadlineAfter(allowedMs, MILLISECONDS);
     try {
-      return ClientCalls.blockingUnaryCall(connection.newCall(channel, method, options), request);
+      R response = ClientCalls.blockingUnaryCall(attempt.newCall(method, options), request);
+      attempt.succeeded();
+      return response;
     } catch (StatusRuntimeException e) {
       Threads.checkInterrupt();
-      throw connection.failed(channel, e);
+      if (halfway.isExpired()) {
+        bePatient();
+      }
+      throw attempt.failed(e);
     }
+  }
+
+  /** Gives the next attempt more time. */
+  void bePatient() {
+    attemptMs = Math.min(2 * attemptMs, 30_000);
+  }
+
+  static boolean isWorthwhile(LogClusterException error) {
+    // The broker has already waited for an unknown topic.
+    return error.isRetriable() && !error.name().startsWith("UnknownTopic");
   }
 
   /** Pauses before the next attempt, or throws the error if the time is up. */
@@ -74,23 +93,24 @@ final class Retry {
     if (deadline.isExpired()) {
       throw error;
     }
+    Threads.sleep(Math.min(nextPauseMs(error), deadline.timeRemaining(MILLISECONDS)));
+  }
+
+  /** Returns how long to pause after this error, and warns if the attempts have taken long. */
+  long nextPauseMs(LogClusterException error) {
     if (nextWarning.isExpired()) {
       nextWarning = Deadline.after(30, SECONDS);
       Client.LOG.log(WARNING, "Retrying after {0}", error.getMessage());
     }
+    boolean isLoad = Failure.OVERLOADED.is(error);
+    backoffMs = isLoad ? Math.max(100, Math.min(backoffMs, 4_000)) : Math.min(backoffMs, 200);
     long pauseMs = ThreadLocalRandom.current().nextLong(backoffMs / 2, backoffMs + 1);
-    long requestedMs = Long.parseLong(error.facts().getOrDefault("retry_after_ms", "0"));
-    backoffMs = Math.min(2 * backoffMs, 200);
-    Threads.sleep(Math.min(Math.max(pauseMs, requestedMs), remainingMs()));
-  }
-
-  /** Returns at least 1, because 0 means no limit to the broker. */
-  int remainingMs() {
-    return (int) Math.max(1, Math.min(deadline.timeRemaining(MILLISECONDS), Integer.MAX_VALUE));
+    backoffMs *= 2;
+    return Math.max(pauseMs, Long.parseLong(error.facts().getOrDefault("retry_after_ms", "0")));
   }
 
   /** Takes into account that an earlier attempt may have had an effect. */
-  LogClusterException qualify(LogClusterException error) {
+  private LogClusterException qualify(LogClusterException error) {
     return error.withDefinite(error.isDefinite() && !uncertain);
   }
 }

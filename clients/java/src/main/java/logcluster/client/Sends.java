@@ -1,116 +1,277 @@
 package logcluster.client;
 
-import java.util.Map;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.TreeMap;
+import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 
-/** The sends of one job's handler, including those that their callbacks make. */
+/**
+ * Knows which of a client's sends each acknowledgement must wait for.
+ *
+ * <p>A handler's sends belong to its own input. All others are numbered, and count for every input
+ * whose {@link Window} includes their number. This monitor is always the last one to be taken.
+ */
 final class Sends {
-  static final ThreadLocal<Sends> CURRENT = new ThreadLocal<>();
+  /** The window of the handler that this thread runs, or whose callback it runs. */
+  static final ThreadLocal<Window> HANDLER = new ThreadLocal<>();
 
-  /** The failures that the handler has not waited for. Each send has its own instance. */
-  private final Map<LogClusterException, Producer<?>> unseen = new ConcurrentHashMap<>();
+  private static final long UNNUMBERED = -1;
 
-  private final Thread handler = Thread.currentThread();
-  private int pending;
+  private final TreeSet<Long> pending = new TreeSet<>();
 
-  /** Returns the handler's own future, so that cancelling it cannot hide the outcome. */
-  CompletableFuture<Position> track(Producer<?> producer, CompletableFuture<Position> send) {
-    var result = new Watched<Position>(null);
-    addPending(1);
-    send.whenComplete(
-        (position, error) -> {
-          var outer = CURRENT.get();
-          CURRENT.set(this);
-          if (error == null) {
-            result.complete(position);
-          } else {
-            var own = ((LogClusterException) error).copy();
-            unseen.put(own, producer);
-            result.completeExceptionally(own);
+  /** The failures that nobody has taken, and that a window may still include. */
+  private final TreeMap<Long, Send> failed = new TreeMap<>();
+
+  /** How many windows begin at each number. */
+  private final TreeMap<Long, Integer> starts = new TreeMap<>();
+
+  private final Set<Signal> waiting = new HashSet<>();
+  private long next;
+
+  /** Begins an input's window, which must be released in the end. */
+  synchronized Window open() {
+    starts.merge(next, 1, Integer::sum);
+    return new Window(next);
+  }
+
+  /** Registers a send of the calling thread. */
+  Send start(Producer<?> producer) {
+    var owner = HANDLER.get();
+    return owner == null ? startShared(producer) : owner.start(producer);
+  }
+
+  private synchronized Send startShared(Producer<?> producer) {
+    if (starts.isEmpty()) {
+      return new Send(producer, null, UNNUMBERED);
+    }
+    pending.add(next);
+    return new Send(producer, null, next++);
+  }
+
+  private void wake() {
+    if (!waiting.isEmpty()) {
+      waiting.forEach(Signal::raise);
+      waiting.clear();
+    }
+  }
+
+  /** The sends that count for one input. */
+  final class Window {
+    private final long start;
+    private long end = Long.MAX_VALUE;
+    private int ownPending;
+    private int ownCallbacks;
+    private Set<Send> ownFailures = Set.of();
+    private boolean released;
+
+    private Window(long start) {
+      this.start = start;
+    }
+
+    private Send start(Producer<?> producer) {
+      synchronized (Sends.this) {
+        ownPending++;
+        ownCallbacks++;
+        return new Send(producer, this, UNNUMBERED);
+      }
+    }
+
+    /** Excludes later sends, except those of the handler's callbacks. */
+    void close() {
+      synchronized (Sends.this) {
+        end = Math.min(end, next);
+      }
+    }
+
+    /** Returns whether the sends have ended. If not, the signal is raised when they may have. */
+    boolean isDecided(Signal signal) {
+      synchronized (Sends.this) {
+        return isDecided(end, false, signal);
+      }
+    }
+
+    /** A callback cannot wait for callbacks, nor for threads that may be waiting for it. */
+    private boolean isDecided(long limit, boolean inCallback, Signal signal) {
+      Long first = pending.ceiling(start);
+      boolean decided =
+          (first == null || first >= limit) && (inCallback ? ownPending : ownCallbacks) == 0;
+      // A thread that is waiting for a failed send is about to take the failure.
+      var failure = decided ? firstFailure(limit) : null;
+      if (decided && (failure == null || failure.waiters == 0 || inCallback)) {
+        return true;
+      }
+      waiting.add(signal);
+      return false;
+    }
+
+    private Send firstFailure(long limit) {
+      if (!ownFailures.isEmpty()) {
+        return ownFailures.iterator().next();
+      }
+      var shared = failed.ceilingEntry(start);
+      return shared == null || shared.getKey() >= limit ? null : shared.getValue();
+    }
+
+    /** Waits for the sends so far, and throws a failure that nobody has taken. */
+    void await() {
+      var signal = new Signal();
+      long limit;
+      synchronized (Sends.this) {
+        limit = Math.min(end, next);
+      }
+      while (true) {
+        synchronized (Sends.this) {
+          if (isDecided(limit, Producer.isCallback(), signal)) {
+            var failure = firstFailure(limit);
+            if (failure != null) {
+              throw failure.error.copy();
+            }
+            return;
           }
-          CURRENT.set(outer);
-          addPending(-1);
-        });
-    return result;
-  }
-
-  private synchronized void addPending(int change) {
-    pending += change;
-    notifyAll();
-  }
-
-  /** Waits for all sends, and throws a failure that the handler has not seen. */
-  void await() {
-    Threads.await(this, () -> pending == 0);
-    unseen.values().forEach(this::throwUnseen);
-  }
-
-  /** Throws one failure on behalf of all that this producer has had. */
-  void throwUnseen(Producer<?> producer) {
-    var errors = unseen.keySet().stream().filter(e -> unseen.get(e) == producer).toList();
-    errors.forEach(unseen::remove);
-    if (!errors.isEmpty()) {
-      throw errors.get(0).copy();
-    }
-  }
-
-  /** Notices when the handler waits for a send, or for a stage that depends on it. */
-  private final class Watched<V> extends CompletableFuture<V> {
-    private final Watched<?> source;
-
-    Watched(Watched<?> source) {
-      this.source = source;
-    }
-
-    @Override
-    public <U> CompletableFuture<U> newIncompleteFuture() {
-      return new Watched<>(this);
-    }
-
-    @Override
-    public V join() {
-      try {
-        return super.join();
-      } finally {
-        markSeen(null);
+        }
+        signal.await(Long.MAX_VALUE);
       }
     }
 
-    @Override
-    public V get() throws InterruptedException, ExecutionException {
-      try {
-        return markSeen(super.get());
-      } catch (ExecutionException e) {
-        throw markSeen(e);
+    /**
+     * Takes the handler's own failures at this producer. Returns the first, or else another one
+     * that will fail this input, or null.
+     */
+    LogClusterException flush(Producer<?> producer) {
+      synchronized (Sends.this) {
+        List<Send> own = new ArrayList<>(ownFailures);
+        own.removeIf(send -> send.producer != producer);
+        for (var send : own) {
+          send.wasFlushed = true;
+          send.take();
+        }
+        for (var send : own.isEmpty() ? failed.subMap(start, end).values() : own) {
+          if (send.producer == producer) {
+            return send.error;
+          }
+        }
+        return null;
       }
     }
 
-    @Override
-    public V get(long timeout, TimeUnit unit)
-        throws InterruptedException, ExecutionException, TimeoutException {
-      try {
-        return markSeen(super.get(timeout, unit));
-      } catch (ExecutionException e) {
-        throw markSeen(e);
+    /** Ends the tracking. Returns a failure that nobody has taken, or null. */
+    LogClusterException release() {
+      synchronized (Sends.this) {
+        var failure = firstFailure(end);
+        if (!released) {
+          released = true;
+          starts.compute(start, (number, count) -> count == 1 ? null : count - 1);
+          if (!failed.isEmpty()) {
+            failed.headMap(starts.isEmpty() ? next : starts.firstKey()).clear();
+          }
+        }
+        return failure == null ? null : failure.error;
+      }
+    }
+  }
+
+  /** One send. Its outcome is separate from its future, which the application can cancel. */
+  final class Send {
+    final CompletableFuture<Position> future;
+
+    /** Whether the flush of the handler that made this send has reported its failure. */
+    volatile boolean wasFlushed;
+
+    private final Producer<?> producer;
+    private final Window owner;
+    private final long number;
+    private Position position;
+    private LogClusterException error;
+    private int waiters;
+
+    private Send(Producer<?> producer, Window owner, long number) {
+      this.producer = producer;
+      this.owner = owner;
+      this.number = number;
+      future = isTracked() ? new SendFuture<>(this) : new CompletableFuture<>();
+    }
+
+    private boolean isTracked() {
+      return owner != null || number != UNNUMBERED;
+    }
+
+    boolean isOwned() {
+      return owner != null;
+    }
+
+    LogClusterException error() {
+      return error;
+    }
+
+    /** Sets the outcome, without running any of the application's code. */
+    void resolve(Position stored, LogClusterException failure) {
+      position = stored;
+      if (!isTracked()) {
+        error = failure;
+        return;
+      }
+      synchronized (Sends.this) {
+        error = failure == null ? null : failure.of(this);
+        if (owner == null) {
+          pending.remove(number);
+          if (error != null && !starts.isEmpty() && starts.firstKey() <= number) {
+            failed.put(number, this);
+          }
+        } else {
+          owner.ownPending--;
+          if (error != null) {
+            if (owner.ownFailures.isEmpty()) {
+              owner.ownFailures = new LinkedHashSet<>();
+            }
+            owner.ownFailures.add(this);
+          }
+        }
+        wake();
       }
     }
 
-    private <R> R markSeen(R outcome) {
-      // A callback's exception goes to a future that may have no reader.
-      if (Thread.currentThread() == handler) {
-        for (Watched<?> stage = this; stage != null; stage = stage.source) {
-          try {
-            stage.getNow(null);
-          } catch (RuntimeException e) {
-            unseen.remove(e.getCause() == null ? e : e.getCause());
+    /** Completes the future. What its callbacks send belongs to the same handler. */
+    void announce() {
+      var outer = HANDLER.get();
+      HANDLER.set(owner);
+      if (error == null) {
+        future.complete(position);
+      } else {
+        future.completeExceptionally(error);
+      }
+      HANDLER.set(outer);
+      if (owner != null) {
+        synchronized (Sends.this) {
+          if (--owner.ownCallbacks == 0) {
+            wake();
           }
         }
       }
-      return outcome;
+    }
+
+    /** Leaves the failure to the application, which has seen it. */
+    void take() {
+      synchronized (Sends.this) {
+        if (owner == null) {
+          failed.remove(number);
+        } else if (!owner.ownFailures.isEmpty()) {
+          owner.ownFailures.remove(this);
+        }
+        wake();
+      }
+    }
+
+    void addWaiters(int change) {
+      synchronized (Sends.this) {
+        waiters += change;
+        if (error != null) {
+          wake();
+        }
+      }
     }
   }
 }

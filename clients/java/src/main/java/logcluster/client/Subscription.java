@@ -1,75 +1,66 @@
 package logcluster.client;
 
-import static java.util.Objects.requireNonNullElse;
 import static java.util.concurrent.TimeUnit.SECONDS;
-import static logcluster.v1.MessagingServiceGrpc.getSubscribeMethod;
 
-import io.grpc.CallOptions;
-import io.grpc.ClientCall;
-import io.grpc.ClientStreamTracer;
-import io.grpc.ClientStreamTracer.StreamInfo;
 import io.grpc.Deadline;
-import io.grpc.ManagedChannel;
-import io.grpc.Metadata;
-import io.grpc.Status;
-import java.time.Duration;
-import java.util.ArrayDeque;
-import java.util.HashMap;
+import java.util.ArrayList;
 import java.util.Iterator;
+import java.util.LinkedHashMap;
 import java.util.List;
-import java.util.Map;
 import java.util.NoSuchElementException;
-import java.util.Queue;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
 import java.util.function.Function;
-import java.util.function.Predicate;
-import logcluster.v1.Acknowledgement;
+import logcluster.client.Deliveries.Delivery;
+import logcluster.client.Deliveries.State;
 import logcluster.v1.SubscribeOptions;
-import logcluster.v1.SubscribeRequest;
-import logcluster.v1.SubscribeResponse;
 import logcluster.v1.TransactRequest;
 
 /**
  * Reads topics, alone or as a member of a group, and reconnects for as long as it is open.
  *
- * <p>The current record or batch is acknowledged when you ask for the next, which {@code hasNext}
- * does, or by {@link #ack}. Leaving a loop by {@code break}, an exception or an interrupt does not
- * acknowledge it. One thread uses a subscription at a time, but any thread may close it.
+ * <p>By default, the current record or batch is acknowledged when you ask for the next, which
+ * {@code hasNext} does, or by {@link #ack}. Leaving a loop by {@code break}, an exception or an
+ * interrupt does not acknowledge it. One thread reads at a time, but any thread may acknowledge a
+ * message or close the subscription.
  */
-public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseable {
+public final class Subscription<T> extends Resource implements Iterable<Message<T>> {
+  /** Processes one record. */
+  public interface Handler<T> {
+    /** Returning acknowledges the record, once its sends are stored. */
+    void handle(Message<T> message) throws Exception;
+  }
+
   private static final String IN_USE = "another thread is using this subscription";
 
   private final Client client;
   private final SubscribeOptions options;
-  private final Codec<T> codec;
-  private final AtomicBoolean inUse = new AtomicBoolean();
+  private final AckMode mode;
+  private final Feed<T> feed;
 
-  // The monitor guards the rest, and the stream.
-  private final Map<Map.Entry<String, Integer>, Acknowledgement> latest = new HashMap<>();
-  private List<Acknowledgement> current = List.of();
+  // The feed's monitor guards the rest.
+  private final Processor<T> processor;
+  private List<Delivery<T>> current = List.of();
   private Transaction transaction;
-  private Call stream;
   private Thread reader;
-  private boolean hasAcknowledged;
+  private boolean inUse;
+  private boolean closed;
+  private boolean closedByHandler;
   private boolean leaving;
-  private volatile boolean closed;
+  private boolean aborted;
+
+  /** Whether the current records must be delivered again, instead of being acknowledged. */
+  private boolean withheld;
 
   /** The current records, while an iterator has announced them but not returned them. */
   private volatile List<Message<T>> unseen = List.of();
 
-  /** Whether the current records must be delivered again, instead of being acknowledged. */
-  private volatile boolean withheld;
-
-  Subscription(Client client, SubscribeOptions options, Codec<T> codec) {
+  Subscription(Client client, SubscribeOptions options, Codec<T> codec, AckMode mode) {
     this.client = client;
     this.options = options;
-    this.codec = codec;
-    try {
-      client.retry().run(retry -> await(retry, call -> call.responses > 0));
-    } catch (RuntimeException e) {
-      dropStream();
-      throw e;
-    }
+    this.mode = mode;
+    feed = new Feed<>(client, options, codec);
+    processor = new Processor<>(this, feed);
+    feed.start();
     client.opened.add(this);
   }
 
@@ -84,9 +75,10 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     return () -> loop(maxRecords, batch -> batch);
   }
 
-  private synchronized <E> Iterator<E> loop(int maxRecords, Function<List<Message<T>>, E> element) {
-    withheld = !current.isEmpty();
-    unseen = List.of();
+  private <E> Iterator<E> loop(int maxRecords, Function<List<Message<T>>, E> element) {
+    synchronized (feed) {
+      withholdCurrent();
+    }
     return new Iterator<>() {
       @Override
       public boolean hasNext() {
@@ -106,334 +98,290 @@ public final class Subscription<T> implements Iterable<Message<T>>, AutoCloseabl
     };
   }
 
-  /** Acknowledges the current records, and waits for more. Returns none after {@link #close}. */
+  /**
+   * Acknowledges the current records unless that is manual, and waits for more. Returns none after
+   * {@link #close}.
+   *
+   * @throws LogClusterException also if a send has failed an acknowledgement. The next call then
+   *     continues with that record.
+   */
   public List<Message<T>> next(int maxRecords) {
     Client.require(maxRecords > 0, "maxRecords must be positive");
-    Client.checkState(!inUse.getAndSet(true), IN_USE);
+    synchronized (feed) {
+      Client.checkState(!inUse, IN_USE);
+      leaveCurrent();
+      inUse = true;
+    }
     try {
-      // An interrupted loop body may have ended early.
-      finishCurrent(!withheld && unseen.isEmpty() && !Thread.currentThread().isInterrupted());
-      unseen = List.of();
-      List<Message<T>> batch = List.of();
-      while (batch.isEmpty() && !closed) {
-        var arrived = new Retry(client.connection, Threads.FOREVER).run(r -> peek(r, maxRecords));
+      while (true) {
+        List<Message<T>> arrived;
+        synchronized (feed) {
+          arrived = peek(maxRecords);
+          if (arrived.size() <= 1) {
+            return take(arrived);
+          }
+        }
         // An undecodable record comes alone, so that skipping it skips no others.
-        long decodable = arrived.stream().takeWhile(each -> each.message.isDecodable()).count();
-        batch = take(arrived.stream().limit(Math.max(1, decodable)).toList());
+        int decodable = (int) arrived.stream().takeWhile(Message::isDecodable).count();
+        synchronized (feed) {
+          var first = feed.deliveries.ready.peek();
+          if (!closed && !feed.hasFailure() && first != null && first.message == arrived.get(0)) {
+            return take(arrived.subList(0, Math.max(1, decodable)));
+          }
+        }
       }
-      return batch;
     } finally {
-      inUse.set(false);
+      release();
     }
   }
 
   /** Acknowledges the current record or batch now. Does not wait for the commit. */
-  public synchronized void ack() {
-    Client.checkState(!inUse.get(), IN_USE);
-    if (unseen.isEmpty()) {
-      finishCurrent(true);
+  public void ack() {
+    synchronized (feed) {
+      Client.checkState(!inUse, IN_USE);
+      if (unseen.isEmpty()) {
+        current.forEach(feed::finish);
+        current = List.of();
+      }
+    }
+  }
+
+  /** Like {@link #process(Handler, Consumer)}, with one handler at a time. */
+  public void process(Handler<T> handler) {
+    process(handler, options -> {});
+  }
+
+  /**
+   * Calls the handler for each record, on background threads, until the subscription is closed.
+   * Records with the same key and partition run one after the other.
+   *
+   * <p>A failure that is not retried, or an interrupt, starts no further record and waits for the
+   * running handlers. The failure is then thrown, a checked one inside a {@code
+   * CompletionException}, and its record stays unacknowledged.
+   *
+   * @param configure sets the options, as in {@code o -> o.concurrency(16).retry()}
+   */
+  public void process(Handler<T> handler, Consumer<ProcessOptions<T>> configure) {
+    var settings = new ProcessOptions<T>();
+    configure.accept(settings);
+    synchronized (feed) {
+      Client.checkState(!inUse, IN_USE);
+      withholdCurrent();
+      leaveCurrent();
+      inUse = true;
+      processor.activate(handler, settings);
+    }
+    try {
+      processor.run();
+    } finally {
+      release();
+    }
+    synchronized (feed) {
+      if (closedByHandler) {
+        close();
+      }
     }
   }
 
   /**
-   * Writes records and acknowledges the current record or batch atomically. Requires a group. After
-   * false or an exception, unfinished input is delivered again, unless you {@link #ack} it.
+   * Waits for the client's sends, and then writes records and acknowledges the current record or
+   * batch atomically. Requires a group, and that the earlier records of its partitions are
+   * acknowledged. After false or an exception, unfinished input is delivered again, unless you
+   * {@link #ack} it.
    *
    * @return true if committed, or false if nothing was written because the input is no longer held
    */
   public boolean transact(List<? extends Output<?>> outputs) {
-    var request = TransactRequest.newBuilder();
-    synchronized (this) {
-      if (closed && current.isEmpty()) {
+    List<Delivery<T>> inputs;
+    synchronized (feed) {
+      inputs = current.stream().filter(delivery -> delivery.window != null).toList();
+      if (closed && inputs.isEmpty()) {
         return false;
       }
-      Client.checkState(
-          !current.isEmpty() && unseen.isEmpty(), "there is no unacknowledged record");
-      Client.checkState(!inUse.getAndSet(true), IN_USE);
-      request.addAllAcknowledgements(current);
-      withheld = true;
+      Client.checkState(!inputs.isEmpty() && unseen.isEmpty(), "there is no unacknowledged record");
+      Client.checkState(!inUse, IN_USE);
+      inUse = withheld = true;
     }
     try {
-      boolean committed = transaction.commit(request, outputs);
-      if (committed) {
-        finishCurrent(true);
+      var request = prepare(inputs);
+      boolean committed = request != null && transaction.commit(request, outputs);
+      synchronized (feed) {
+        feed.measure(inputs.get(0));
+        if (committed) {
+          inputs.forEach(feed::finishCommitted);
+          current = List.of();
+        }
       }
       return committed;
     } finally {
-      synchronized (this) {
-        inUse.set(false);
-        notifyAll();
+      release();
+    }
+  }
+
+  /** Returns null if an input is known to be lost. */
+  private TransactRequest.Builder prepare(List<Delivery<T>> inputs) {
+    Sends.Window window;
+    synchronized (feed) {
+      window = inputs.get(0).window;
+    }
+    if (window != null) {
+      window.await();
+    }
+    synchronized (feed) {
+      // The commit covers the earlier records of each partition, too.
+      feed.awaitOutputs();
+      feed.throwFailedOutput();
+      var bounds = new LinkedHashMap<Object, Delivery<T>>();
+      var request = TransactRequest.newBuilder();
+      for (var input : inputs) {
+        if (input.state != State.OPEN) {
+          return null;
+        }
+        if (!bounds.containsKey(input.partition)) {
+          Client.checkState(feed.deliveries.isFirst(input), "an earlier record is unacknowledged");
+          request.addAcknowledgements(input.acknowledgement());
+          bounds.put(input.partition, null);
+        } else {
+          bounds.put(input.partition, input);
+        }
       }
+      for (var last : bounds.values()) {
+        if (last != null) {
+          request.addAcknowledgements(last.acknowledgement());
+        }
+      }
+      return request;
     }
   }
 
   /**
-   * Ends the iteration, commits what is acknowledged, and leaves the group. If another thread is
-   * processing records, it first gets 10 seconds to finish them.
+   * Ends the iteration, commits what is acknowledged, and leaves the group. It waits for running
+   * handlers, and gives another thread's loop 10 seconds to finish its records. In a handler, it
+   * returns at once, and {@link #process} does the rest.
    *
-   * @throws LogClusterException if the commit fails, so that records may be delivered again
+   * @throws LogClusterException if the commit or a send fails, so that records come again
    */
   @Override
-  public synchronized void close() {
-    stop();
-    if (leaving) {
-      Threads.uninterrupted(() -> Threads.await(this, () -> !client.opened.contains(this)));
-      return;
-    }
-    leaving = true;
-    try {
-      Threads.uninterrupted(this::leave);
-    } finally {
-      client.opened.remove(this);
-      dropStream();
+  public void close() {
+    synchronized (feed) {
+      stop();
+      if (Threads.CALLER.get() == this || (Producer.isCallback() && processor.isActive())) {
+        closedByHandler = true;
+        return;
+      }
+      if (leaving) {
+        Threads.uninterrupted(() -> Threads.await(feed, () -> !client.opened.contains(this)));
+        return;
+      }
+      leaving = true;
+      try {
+        Threads.uninterrupted(this::leave);
+      } finally {
+        client.opened.remove(this);
+        feed.end();
+      }
     }
   }
 
   /** Ends the iteration. The calling thread cannot finish its records while it is closing. */
-  synchronized void stop() {
-    reader = reader == Thread.currentThread() ? null : reader;
-    closed = true;
-    notifyAll();
+  @Override
+  void stop() {
+    synchronized (feed) {
+      reader = reader == Thread.currentThread() ? null : reader;
+      closed = true;
+      processor.stop();
+      feed.stop();
+    }
+  }
+
+  @Override
+  String abort() {
+    synchronized (feed) {
+      int unfinished = feed.openCount() + feed.heldBackCount();
+      aborted = true;
+      stop();
+      processor.abort();
+      feed.giveUpOutputs(Failure.TIMED_OUT.error("the subscription was closed first", null));
+      String topics = String.join(", ", options.getTopicsList());
+      return unfinished == 0 ? "the commit for " + topics : unfinished + " records of " + topics;
+    }
   }
 
   private void leave() {
-    var patience = Deadline.after(10, SECONDS);
-    Threads.await(this, patience, () -> current.isEmpty() || reader == null || !reader.isAlive());
+    Threads.awaitUnlessExiting(feed, () -> !processor.isActive());
+    Threads.await(
+        feed,
+        Deadline.after(10, SECONDS),
+        () -> aborted || feed.openCount() == 0 || reader == null || !reader.isAlive());
     // A running transaction needs the connection to learn its outcome.
-    Threads.await(this, () -> current.isEmpty() || !inUse.get());
+    Threads.await(feed, () -> aborted || current.isEmpty() || !inUse);
+    current.forEach(feed::withdraw);
     current = List.of();
-    // With nothing to commit, leaving only saves the group a session timeout.
-    var timeout = hasAcknowledged ? client.timeout : Duration.ofSeconds(2);
-    try {
-      if (!options.getGroup().isEmpty()) {
-        new Retry(client.connection, timeout).run(this::commit);
-      }
-    } catch (LogClusterException e) {
-      if (hasAcknowledged) {
-        throw e.withDefinite(false);
-      }
-    }
+    feed.awaitOutputs();
+    feed.leave();
+    feed.throwFailedOutput();
   }
 
-  private Call commit(Retry retry) {
-    await(retry, call -> call.responses > 0 && call.error == null).report();
-    if (!stream.halfClosed) {
-      stream.halfClosed = true;
-      stream.patienceMs = retry.attemptMs;
-      stream.rpc.halfClose();
-    }
-    return await(retry, call -> call.committed);
+  /** A new loop starts with the records that the previous one has left. */
+  private void withholdCurrent() {
+    withheld |= mode == AckMode.AUTOMATIC || !unseen.isEmpty();
+    unseen = List.of();
   }
 
-  /** Returns no records if the stream has only proved healthy, which resets the backoff. */
-  private synchronized List<Buffered<T>> peek(Retry retry, int maxRecords) {
+  private void leaveCurrent() {
+    boolean isAutomatic = mode == AckMode.AUTOMATIC;
+    // An interrupted loop body may have ended early.
+    if (withheld || !unseen.isEmpty() || (isAutomatic && Thread.currentThread().isInterrupted())) {
+      feed.redeliver(current);
+    } else if (isAutomatic) {
+      current.forEach(feed::finish);
+    }
+    current = List.of();
+    unseen = List.of();
+    withheld = false;
+  }
+
+  /** Waits for records. Returns none if the subscription is closed. */
+  private List<Message<T>> peek(int maxRecords) {
+    Threads.checkInterrupt();
+    var ready = feed.deliveries.ready;
+    if (!closed && ready.isEmpty()) {
+      feed.setHungry(true);
+      try {
+        Threads.await(feed, () -> closed || feed.hasFailure() || !ready.isEmpty());
+      } finally {
+        feed.setHungry(false);
+      }
+    }
     if (closed) {
       return List.of();
     }
-    long seen = stream == null ? 1 : Math.max(1, stream.responses);
-    var source = await(retry, call -> closed || !call.buffer.isEmpty() || call.responses > seen);
-    return source.buffer.stream().limit(maxRecords).toList();
+    feed.throwFailure();
+    var arrived = new ArrayList<Message<T>>(Math.min(maxRecords, ready.size()));
+    for (var each = ready.iterator(); each.hasNext() && arrived.size() < maxRecords; ) {
+      arrived.add(each.next().message);
+    }
+    return arrived;
   }
 
-  /** Returns no records if they were discarded while being decoded. */
-  private synchronized List<Message<T>> take(List<Buffered<T>> batch) {
-    if (closed || batch.isEmpty() || stream.buffer.peek() != batch.get(0)) {
-      return List.of();
+  private List<Message<T>> take(List<Message<T>> messages) {
+    current = new ArrayList<>(messages.size());
+    while (current.size() < messages.size()) {
+      var delivery = feed.deliveries.ready.remove();
+      feed.handOut(delivery);
+      current.add(delivery);
     }
-    batch.forEach(each -> stream.buffer.remove());
-    current = batch.stream().map(Buffered::position).toList();
     transaction = new Transaction(client);
-    reader = Thread.currentThread();
-    return batch.stream().map(Buffered::message).toList();
+    reader = messages.isEmpty() ? reader : Thread.currentThread();
+    return List.copyOf(messages);
   }
 
-  private synchronized void finishCurrent(boolean processed) {
-    var finished = current;
-    current = List.of();
-    withheld = false;
-    if (!finished.isEmpty() && processed) {
-      hasAcknowledged = true;
-      finished.forEach(position -> latest.put(partitionOf(position), position));
-    }
-    if (!finished.isEmpty() && processed && !stream.repeatsCurrent) {
-      stream.acknowledge(finished);
-    } else if (!finished.isEmpty()) {
-      dropStream();
-    }
-    notifyAll();
-  }
-
-  /** Opens a stream if there is none, and waits until it is ready. Throws if it breaks first. */
-  private synchronized Call await(Retry retry, Predicate<Call> ready) {
-    stream = stream == null ? new Call(retry.attemptMs) : stream;
-    var call = stream;
-    Threads.await(this, () -> ready.test(call) || call.error != null);
-    if (!ready.test(call)) {
-      dropStream();
-      throw call.error;
-    }
-    return call;
-  }
-
-  private synchronized void dropStream() {
-    if (stream != null) {
-      stream.end(Failure.DISCONNECTED.error("the stream was cancelled", null));
-    }
-    stream = null;
-    notifyAll();
-  }
-
-  private static Map.Entry<String, Integer> partitionOf(Acknowledgement position) {
-    return Map.entry(position.getTopic(), position.getPartition());
-  }
-
-  private record Buffered<T>(Message<T> message, Acknowledgement position) {}
-
-  /** One Subscribe call. The broker's window bounds its buffer. */
-  private final class Call extends ClientCall.Listener<SubscribeResponse> {
-    final ManagedChannel channel = client.connection.channel();
-    final ClientCall<SubscribeRequest, SubscribeResponse> rpc;
-    final Queue<Buffered<T>> buffer = new ArrayDeque<>();
-    final Map<Map.Entry<String, Integer>, Acknowledgement> unreported = new HashMap<>();
-    final Traffic traffic = new Traffic();
-    final boolean repeatsCurrent = !current.isEmpty();
-    int unreportedRecords;
-    long responses;
-    long patienceMs;
-    boolean recalled;
-    boolean halfClosed;
-    boolean committed;
-    LogClusterException error;
-
-    Call(long attemptMs) {
-      patienceMs = attemptMs;
-      var traced = CallOptions.DEFAULT.withStreamTracerFactory(traffic);
-      rpc = client.connection.newCall(channel, getSubscribeMethod(), traced);
-      rpc.start(this, new Metadata());
-      rpc.request(1);
-      var first = SubscribeRequest.newBuilder().setOptions(options);
-      rpc.sendMessage(first.addAllAcknowledgements(latest.values()).build());
-      var timer = new Thread(this::keepAlive, "logcluster-subscription");
-      timer.setDaemon(true);
-      timer.start();
-    }
-
-    @Override
-    public void onMessage(SubscribeResponse response) {
-      synchronized (Subscription.this) {
-        if (error != null) {
-          return;
-        }
-        responses++;
-        rpc.request(1);
-        response.getPositionsList().forEach(start -> latest.put(partitionOf(start), start));
-        for (var from : response.getPartitionsList()) {
-          var position = Acknowledgement.newBuilder().setCursor(from.getCursor());
-          position.setTopic(from.getTopic()).setPartition(from.getPartition());
-          for (var record : from.getRecordsList()) {
-            var message = new Message<>(from.getTopic(), from.getPartition(), record, codec);
-            buffer.add(new Buffered<>(message, position.setOffset(record.getOffset()).build()));
-          }
-        }
-        if (response.getRecall()) {
-          buffer.clear();
-          recalled = true;
-          report();
-        }
-        Subscription.this.notifyAll();
+  private void release() {
+    synchronized (feed) {
+      inUse = false;
+      if (closed) {
+        feed.notifyAll();
       }
-    }
-
-    @Override
-    public void onClose(Status status, Metadata trailers) {
-      synchronized (Subscription.this) {
-        if (error == null) {
-          committed = halfClosed && status.isOk();
-          end(
-              status.isOk()
-                  ? Failure.DISCONNECTED.error("the stream has ended", null)
-                  : client.connection.failed(channel, status.asRuntimeException(trailers)));
-        }
-      }
-    }
-
-    void end(LogClusterException reason) {
-      // If the credentials have worked before, the provider may have newer ones.
-      if (responses > 0 && reason.name().equals(LogClusterException.AUTHENTICATION_FAILED)) {
-        reason = Failure.NO_TOKEN.error("the credentials have expired", reason);
-      }
-      error = requireNonNullElse(error, reason);
-      rpc.cancel("the stream is no longer used", null);
-      buffer.clear();
-      Subscription.this.notifyAll();
-    }
-
-    void acknowledge(List<Acknowledgement> positions) {
-      positions.forEach(position -> unreported.put(partitionOf(position), position));
-      unreportedRecords += positions.size();
-      if (unreportedRecords >= buffer.size()) {
-        report(); // The broker can refill its window while the other half is processed.
-      }
-    }
-
-    void report() {
-      if (error == null && !halfClosed) {
-        var request = SubscribeRequest.newBuilder().addAllAcknowledgements(unreported.values());
-        rpc.sendMessage(request.setRecalled(recalled && current.isEmpty()).build());
-        recalled &= !current.isEmpty();
-        unreported.clear();
-        unreportedRecords = 0;
-      }
-    }
-
-    /** Counts time in ticks, so that a pause of this process is not taken for a silent broker. */
-    void keepAlive() {
-      for (long tick = 1; error == null; tick++) {
-        Threads.sleep(100);
-        synchronized (Subscription.this) {
-          boolean alive = traffic.seen.getAndSet(false) && !halfClosed;
-          patienceMs = alive ? Retry.ATTEMPT_MS : patienceMs - 100;
-          if (patienceMs <= 0) {
-            onClose(Status.DEADLINE_EXCEEDED.withDescription("no response"), new Metadata());
-          } else if (!unreported.isEmpty() || tick % 20 == 0) {
-            report();
-          }
-        }
-      }
-      // A member that the group has removed may be stuck, and must not take partitions again.
-      boolean removed = error.name().equals("Disconnected") && error.getCause() == null;
-      while (error.isRetriable() && !removed && !reconnect()) {
-        Threads.sleep(200);
-      }
-    }
-
-    /** Keeps the partitions while the application is busy. Returns false to be called again. */
-    boolean reconnect() {
-      synchronized (Subscription.this) {
-        try {
-          if (stream == this && !current.isEmpty() && !inUse.get()) {
-            stream = new Call(Retry.ATTEMPT_MS);
-          }
-          return stream != this || current.isEmpty();
-        } catch (LogClusterException noToken) {
-          return false;
-        }
-      }
-    }
-  }
-
-  /** Notices parts of a response, because a whole one can take long on a slow link. */
-  private static final class Traffic extends ClientStreamTracer.Factory {
-    final AtomicBoolean seen = new AtomicBoolean();
-
-    @Override
-    public ClientStreamTracer newClientStreamTracer(StreamInfo info, Metadata headers) {
-      return new ClientStreamTracer() {
-        @Override
-        public void inboundWireSize(long bytes) {
-          seen.set(true);
-        }
-      };
     }
   }
 }

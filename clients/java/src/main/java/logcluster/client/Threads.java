@@ -7,7 +7,9 @@ import io.grpc.Deadline;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.concurrent.CancellationException;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
+import java.util.concurrent.Future;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.function.BooleanSupplier;
@@ -20,11 +22,41 @@ final class Threads {
   static final Executor POOL =
       new ThreadPoolExecutor(0, Integer.MAX_VALUE, 250, MILLISECONDS, new SynchronousQueue<>());
 
-  /** The producer or worker that is calling the application, and so cannot be waited for. */
-  static final ThreadLocal<AutoCloseable> CALLER = new ThreadLocal<>();
+  /** These are daemons, so a handler that hangs beyond its time limit cannot keep the JVM alive. */
+  static final Executor HANDLERS =
+      new ThreadPoolExecutor(
+          0,
+          Integer.MAX_VALUE,
+          10_000,
+          MILLISECONDS,
+          new SynchronousQueue<>(),
+          task -> {
+            var thread = new Thread(task, "logcluster-handler");
+            thread.setDaemon(true);
+            return thread;
+          });
+
+  /** The resource that is calling the application, and so cannot be waited for. */
+  static final ThreadLocal<Resource> CALLER = new ThreadLocal<>();
 
   static Deadline after(Duration duration) {
     return Deadline.after(NANOSECONDS.convert(duration), NANOSECONDS);
+  }
+
+  static Deadline later(Deadline one, Deadline other) {
+    return one.isBefore(other) ? other : one;
+  }
+
+  /** Waits for a future that fails only with the library's errors. */
+  static <R> R get(Future<R> future) {
+    try {
+      return future.get();
+    } catch (ExecutionException e) {
+      throw ((LogClusterException) e.getCause()).copy();
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+      throw new CancellationException("the thread was interrupted");
+    }
   }
 
   static void await(Object monitor, BooleanSupplier condition) {

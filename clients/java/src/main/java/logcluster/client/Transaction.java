@@ -25,7 +25,8 @@ final class Transaction {
       return false;
     }
     outputs.stream()
-        .collect(groupingBy(Output::topic, mapping(Output::encode, toList())))
+        .collect(
+            groupingBy(Output::topic, mapping(each -> each.encode(client.propagator), toList())))
         .forEach((topic, all) -> request.addOutputsBuilder().setTopic(topic).addAllRecords(all));
     if (request.build().getSerializedSize() > 16 << 20) {
       throw Failure.TOO_LARGE.error("the transaction exceeds 16 MiB", null);

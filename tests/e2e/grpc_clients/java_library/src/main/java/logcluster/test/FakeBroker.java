@@ -2,6 +2,7 @@ package logcluster.test;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static logcluster.v1.AuthenticationServiceGrpc.getWhoAmIMethod;
+import static logcluster.v1.MessagingServiceGrpc.getOpenProducerMethod;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
@@ -17,8 +18,12 @@ import io.grpc.ServerServiceDefinition;
 import io.grpc.Status;
 import io.grpc.netty.shaded.io.grpc.netty.NettyServerBuilder;
 import io.grpc.protobuf.StatusProto;
+import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.net.SocketAddress;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Base64;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -32,8 +37,15 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import logcluster.client.Client;
+import logcluster.client.Codec;
 import logcluster.client.LogClusterException;
+import logcluster.client.Producer;
+import logcluster.v1.BatchOutcome;
+import logcluster.v1.BatchResult;
 import logcluster.v1.MessagingServiceGrpc;
+import logcluster.v1.OpenProducerResponse;
+import logcluster.v1.SendBatchesResponse;
+import logcluster.v1.TopicLayout;
 import logcluster.v1.TransactOutcome;
 import logcluster.v1.TransactResponse;
 import logcluster.v1.WhoAmIResponse;
@@ -114,7 +126,7 @@ abstract class FakeBroker {
       descriptor.getMethods().forEach(method -> serve(service, method));
       builder.addService(service.build());
     }
-    server = builder.build().start();
+    server = builder.maxInboundMessageSize(17 << 20).build().start();
     address = "127.0.0.1:" + server.getPort();
     client = connect(options -> options.token(() -> "token-" + tokensIssued.incrementAndGet()));
   }
@@ -122,7 +134,7 @@ abstract class FakeBroker {
   @AfterEach
   void stop() {
     server.shutdownNow();
-    background(client::close);
+    background(() -> client.close(Duration.ZERO));
   }
 
   private <Q, R> void serve(
@@ -145,13 +157,29 @@ abstract class FakeBroker {
 
   void authenticateUntil(Supplier<Boolean> done) throws InterruptedException {
     // The first attempt can time out while the JVM loads classes.
+    answerUntil(done, getWhoAmIMethod(), WhoAmIResponse.getDefaultInstance());
+  }
+
+  <R> void answerUntil(Supplier<Boolean> done, MethodDescriptor<?, R> method, R response)
+      throws InterruptedException {
     while (!done.get()) {
       @SuppressWarnings("unchecked")
-      var call = (Call<?, WhoAmIResponse>) calls.get(getWhoAmIMethod()).poll(5, MILLISECONDS);
+      var call = (Call<?, R>) calls.get(method).poll(5, MILLISECONDS);
       if (call != null) {
-        call.reply(WhoAmIResponse.getDefaultInstance());
+        call.reply(response);
       }
     }
+  }
+
+  <T> Producer<T> producer(Codec<T> codec, TopicLayout.Builder layout) throws Exception {
+    var opening = async(() -> client.producer("t", codec));
+    answerUntil(opening::isDone, getOpenProducerMethod(), opened(layout));
+    return opening.get();
+  }
+
+  /** The value "?" fails without a request. */
+  Producer<String> failingProducer() throws Exception {
+    return producer(new Codec<>(Base64.getDecoder()::decode, String::new), layout(1));
   }
 
   @SuppressWarnings("unchecked")
@@ -195,5 +223,38 @@ abstract class FakeBroker {
         .setToken(bytes(name))
         .setOutcome(TransactOutcome.valueOf("TRANSACT_OUTCOME_" + name))
         .build();
+  }
+
+  static TopicLayout.Builder layout(int partitions) {
+    var layout = TopicLayout.newBuilder().setPartitionCount(partitions).setPartitioner("murmur2");
+    return layout.setMaxBatchBytes(3 << 20).setMaxRequestBytes(3 << 20);
+  }
+
+  static OpenProducerResponse opened(TopicLayout.Builder layout) {
+    return OpenProducerResponse.newBuilder().setLayout(layout).build();
+  }
+
+  static BatchResult.Builder result(String name) {
+    var outcome = BatchOutcome.valueOf("BATCH_OUTCOME_" + name);
+    return BatchResult.newBuilder().setOutcome(outcome).setLaneToken(bytes(name));
+  }
+
+  static SendBatchesResponse results(BatchResult.Builder result) {
+    return SendBatchesResponse.newBuilder().addResults(result).build();
+  }
+
+  static SendBatchesResponse stored(long... baseOffsets) {
+    var response = SendBatchesResponse.newBuilder();
+    for (long offset : baseOffsets) {
+      response.addResults(result("STORED").setBaseOffset(offset));
+    }
+    return response.build();
+  }
+
+  static Process java(String... arguments) throws IOException {
+    String path = System.getProperty("java.class.path");
+    var command = new ArrayList<>(List.of("java", "-XX:TieredStopAtLevel=1", "-cp", path));
+    command.addAll(List.of(arguments));
+    return new ProcessBuilder(command).start();
   }
 }

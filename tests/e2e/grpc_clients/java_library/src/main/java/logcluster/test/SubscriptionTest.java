@@ -1,5 +1,6 @@
 package logcluster.test;
 
+import static logcluster.v1.MessagingServiceGrpc.getSendBatchesMethod;
 import static logcluster.v1.MessagingServiceGrpc.getSubscribeMethod;
 import static logcluster.v1.MessagingServiceGrpc.getTransactMethod;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -10,50 +11,23 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.grpc.Status;
 import java.util.Base64;
-import java.util.Collection;
 import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.stream.LongStream;
+import logcluster.client.AckMode;
 import logcluster.client.Codec;
 import logcluster.client.LogClusterException;
 import logcluster.client.Outgoing;
 import logcluster.client.Output;
-import logcluster.client.Subscription;
-import logcluster.v1.Acknowledgement;
 import logcluster.v1.PartitionRecords;
-import logcluster.v1.SubscribeRequest;
 import logcluster.v1.SubscribeResponse;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-class SubscriptionTest extends FakeBroker {
-  private Subscription<String> subscription;
-  private Call<SubscribeRequest, SubscribeResponse> stream;
-
+class SubscriptionTest extends FakeStream {
   @BeforeEach
   void open() throws Exception {
-    var opening = async(() -> client.subscribe("t", Codec.string(), o -> o.setGroup("g")));
-    accept(0, 1, 2);
-    subscription = opening.get();
-  }
-
-  private void accept(long... offsets) throws Exception {
-    stream = take(getSubscribeMethod());
-    var partition = PartitionRecords.newBuilder().setTopic("t");
-    LongStream.of(offsets).forEach(offset -> partition.addRecords(record(offset)));
-    stream.rpc.sendMessage(SubscribeResponse.newBuilder().addPartitions(partition).build());
-  }
-
-  private static List<Long> acknowledged(Collection<SubscribeRequest> requests) {
-    return requests.stream()
-        .flatMap(request -> request.getAcknowledgementsList().stream())
-        .map(Acknowledgement::getOffset)
-        .toList();
-  }
-
-  private void assertReopensAfter(Long... offsets) throws Exception {
-    accept();
-    assertEquals(List.of(offsets), acknowledged(List.of(stream.request)));
+    subscribe(AckMode.AUTOMATIC, 0, 1, 2);
   }
 
   @Test
@@ -160,10 +134,9 @@ class SubscriptionTest extends FakeBroker {
   @Test
   void anUndecodableRecordIsAloneInItsBatch() throws Exception {
     subscription.next(3);
-    var partition = PartitionRecords.newBuilder().setTopic("t");
-    LongStream.range(3, 8).forEach(offset -> partition.addRecords(record(offset)));
-    partition.getRecordsBuilder(2).setValue(bytes("\u00e9").substring(1));
-    stream.rpc.sendMessage(SubscribeResponse.newBuilder().addPartitions(partition).build());
+    var invalid = bytes("\u00e9").substring(1);
+    deliver(
+        LongStream.range(3, 8).mapToObj(n -> batch(n, "", n == 5 ? invalid : bytes(""))).toList());
     for (int size : List.of(2, 1, 2)) {
       assertEquals(size, subscription.next(5).size());
     }
@@ -217,21 +190,147 @@ class SubscriptionTest extends FakeBroker {
   }
 
   @Test
-  void aBusyMemberReconnectsAndDoesNotRepeatItsRecord() throws Exception {
+  void aBusyMemberReconnectsAndAdoptsItsRecord() throws Exception {
     subscription.next(1);
-    stream.end(Status.UNAVAILABLE);
+    stream.refuse("Disconnected", true);
     accept(0, 1, 2);
-    assertEquals(0, stream.request.getAcknowledgementsCount());
-    async(() -> subscription.next(1));
-    assertReopensAfter(0L);
+    assertTrue(stream.request.getIsBusy() && stream.request.getAcknowledgementsCount() == 0);
+    assertEquals(1, subscription.next(1).get(0).offset());
+    assertEquals(cursor(), awaitAcknowledgement(0).getCursor());
+    async(() -> subscription.transact(List.of()));
+    assertEquals(cursor(), take(getTransactMethod()).request.getAcknowledgements(0).getCursor());
   }
 
   @Test
-  void aRemovedMemberRejoinsOnlyWhenItReadsAgain() throws Exception {
+  void aBusyMemberJoinsOnlyWhenItReadsAgain() throws Exception {
     subscription.next(1);
     stream.refuse("Disconnected", true);
-    Thread.sleep(400);
-    async(() -> subscription.next(1));
+    accept();
+    assertTrue(stream.later.take().getIsBusy());
+    var reading = async(() -> subscription.next(1));
+    assertTrue(awaitRequest(request -> !request.getIsBusy()).getSlowestMs() > 0);
+    deliver(List.of(batch(0, "", bytes("")), batch(1, "", bytes(""))));
+    assertEquals(1, reading.get().get(0).offset());
+  }
+
+  @Test
+  void aRecordOfAnotherPassIsDeliveredAgain() throws Exception {
+    subscription.next(1);
+    stream.end(Status.UNAVAILABLE);
+    pass = "reset";
+    accept(0);
+    assertEquals(0, subscription.next(1).get(0).offset());
+    assertNothingIsReported();
+  }
+
+  @Test
+  void closePresentsWhatWasFinishedWithoutItsPartition() throws Exception {
+    subscription.next(1);
+    stream.end(Status.UNAVAILABLE);
+    accept();
+    subscription.ack();
+    background(subscription::close);
     assertReopensAfter(0L);
+    stream.halfClosed.get();
+  }
+
+  @Test
+  void recordsThatArriveOneByOneAreAcknowledgedTogether() throws Exception {
+    subscription.next(3);
+    var ticks = System.nanoTime();
+    for (int offset = 3; offset < 300; offset++) {
+      deliver(List.of(batch(offset, "", bytes(""))));
+      subscription.next(1);
+    }
+    ticks = (System.nanoTime() - ticks) / 50_000_000 + 2;
+    assertTrue(acknowledged(stream.later).size() <= ticks);
+    awaitAcknowledgement(298);
+  }
+
+  @Test
+  void manualAcknowledgementsWaitForTheirGapAlsoAcrossStreams() throws Exception {
+    subscribe(AckMode.MANUAL, 0, 1, 2);
+    var messages = subscription.next(2);
+    subscription.next(1).get(0).ack();
+    messages.get(1).ack();
+    assertNothingIsReported();
+    stream.end(Status.UNAVAILABLE);
+    accept(0, 1, 2, 3);
+    assertEquals(3, subscription.next(1).get(0).offset());
+    assertThrows(IllegalStateException.class, () -> subscription.transact(List.of()));
+    messages.get(0).ack();
+    assertEquals(cursor(), awaitAcknowledgement(2).getCursor());
+  }
+
+  @Test
+  void anAcknowledgementAndARecallWaitForTheSendsOfTheirRecord() throws Exception {
+    var out = failingProducer();
+    subscription.next(1);
+    out.send(null, "ok");
+    assertEquals(1, subscription.next(1).get(0).offset());
+    subscription.ack();
+    recall();
+    assertNothingIsReported();
+    take(getSendBatchesMethod()).reply(stored(0));
+    awaitAcknowledgement(1);
+  }
+
+  @Test
+  void aSendFromBeforeARecordDoesNotConcernIt() throws Exception {
+    var out = failingProducer();
+    subscribe(AckMode.MANUAL, 0);
+    subscription.next(1);
+    out.send(null, "ok");
+    out.send(null, "?");
+    subscribe(AckMode.AUTOMATIC, 0);
+    subscription.next(1).get(0).ack();
+    awaitAcknowledgement(0);
+  }
+
+  @Test
+  void aFailedSendIsReportedOnceAndItsRecordComesAgain() throws Exception {
+    var out = failingProducer();
+    subscription.next(1);
+    subscription.next(1);
+    out.send(null, "ok");
+    subscription.next(1);
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
+    assertThrows(LogClusterException.class, out::flush);
+    assertReopensAfter(0L);
+    assertEquals("InvalidRecord", errorOf(async(() -> subscription.next(1))).name());
+    deliver(List.of(batch(1, "", bytes("")), batch(2, "", bytes(""))));
+    assertEquals(2, subscription.next(5).size());
+  }
+
+  @Test
+  void aWaitThatIsAlreadyRunningTakesTheFailure() throws Exception {
+    var out = failingProducer();
+    subscription.next(1);
+    var sent = out.send(null, "ok");
+    assertWaiting(async(sent::join));
+    subscription.next(1);
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
+    awaitAcknowledgement(0);
+  }
+
+  @Test
+  void aTransactionDoesNotCoverAnEarlierRecordWhoseSendFails() throws Exception {
+    var out = failingProducer();
+    subscription.next(1);
+    out.send(null, "ok");
+    subscription.next(1);
+    var committing = async(() -> subscription.transact(List.of()));
+    assertWaiting(committing);
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
+    assertEquals("InvalidRecord", errorOf(committing).name());
+    assertFalse(wasCalled(getTransactMethod()));
+  }
+
+  @Test
+  void typedRecordsShowAnOldBroker() throws Exception {
+    subscription.next(3);
+    var partition = PartitionRecords.newBuilder().addRecords(record(3));
+    stream.rpc.sendMessage(SubscribeResponse.newBuilder().addPartitions(partition).build());
+    assertTrue(errorOf(async(() -> subscription.next(1))).hint().contains("0.15"));
   }
 }

@@ -1,8 +1,7 @@
 package logcluster.test;
 
-import static logcluster.v1.MessagingServiceGrpc.getOpenProducerMethod;
 import static logcluster.v1.MessagingServiceGrpc.getReceiveMethod;
-import static logcluster.v1.MessagingServiceGrpc.getSendMethod;
+import static logcluster.v1.MessagingServiceGrpc.getSendBatchesMethod;
 import static logcluster.v1.MessagingServiceGrpc.getSettleMethod;
 import static logcluster.v1.MessagingServiceGrpc.getTransactMethod;
 import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_DONE;
@@ -10,6 +9,7 @@ import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_EXPIRED;
 import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_FINISHED;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_ACKNOWLEDGE;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_EXTEND;
+import static logcluster.v1.SettleAction.SETTLE_ACTION_RELEASE;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_RETRY;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -17,22 +17,23 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.grpc.Status;
-import java.util.Base64;
+import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import logcluster.client.Client;
 import logcluster.client.Codec;
 import logcluster.client.LogClusterException;
-import logcluster.client.Producer;
+import logcluster.client.Propagator;
 import logcluster.client.Worker;
-import logcluster.v1.OpenProducerResponse;
 import logcluster.v1.ReceiptAction;
 import logcluster.v1.ReceiptOutcome;
 import logcluster.v1.ReceiveResponse;
 import logcluster.v1.RecordLease;
-import logcluster.v1.SendResponse;
 import logcluster.v1.SettleAction;
 import logcluster.v1.SettleResponse;
 import org.junit.jupiter.api.Test;
@@ -68,10 +69,11 @@ class WorkerTest extends FakeBroker {
         1,
         LONG_MS,
         job -> {
-          throw new StackOverflowError("deep");
+          throw new CompletionException(new StackOverflowError("deep"));
         });
-    assertEquals(
-        "StackOverflowError: deep", expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE).getReason());
+    var action = expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
+    assertEquals("StackOverflowError: deep", action.getReason());
+    assertTrue(action.getTraceback().contains("anErrorRetriesTheJobUnderItsName"));
   }
 
   @Test
@@ -139,27 +141,18 @@ class WorkerTest extends FakeBroker {
 
   @Test
   void aJobIsAcknowledgedOnlyIfItsSendsAreStored() throws Exception {
-    var opening = async(() -> client.producer("out", Codec.string()));
-    take(getOpenProducerMethod()).reply(OpenProducerResponse.getDefaultInstance());
-    start(1, LONG_MS, job -> opening.get().send(null, job.value()));
-    take(getSendMethod()).reply(SendResponse.newBuilder().addPartitions(0).addOffsets(0).build());
+    var out = producer(Codec.string(), layout(1));
+    start(1, LONG_MS, job -> out.send(null, job.value()));
+    take(getSendBatchesMethod()).reply(stored(0));
     expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
     take(getReceiveMethod()).reply(oneJob(LONG_MS));
-    take(getSendMethod()).refuse("InvalidRecord", false);
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
     assertEquals("InvalidRecord:", expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE).getReason());
-  }
-
-  /** The value "?" fails without a request. */
-  private Producer<String> producer() throws Exception {
-    var codec = new Codec<String>(Base64.getDecoder()::decode, String::new);
-    var opening = async(() -> client.producer("out", codec));
-    take(getOpenProducerMethod()).reply(OpenProducerResponse.getDefaultInstance());
-    return opening.get();
   }
 
   @Test
   void failuresThatTheHandlerHasWaitedForDoNotRetryTheJob() throws Exception {
-    var out = producer();
+    var out = failingProducer();
     start(
         1,
         LONG_MS,
@@ -169,13 +162,13 @@ class WorkerTest extends FakeBroker {
           out.send(null, "?").exceptionally(e -> null).get(1, TimeUnit.MINUTES);
           errorOf(out.send(null, "?").exceptionallyCompose(e -> out.send(null, "?")));
         });
-    take(getSendMethod()).refuse("InvalidRecord", false);
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
     expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
   }
 
   @Test
   void aWaitThatTimesOutHasNotSeenTheFailure() throws Exception {
-    var out = producer();
+    var out = failingProducer();
     var waited = new CompletableFuture<Object>();
     start(
         1,
@@ -184,27 +177,27 @@ class WorkerTest extends FakeBroker {
             waited.complete(
                 out.send(null, "ok").completeOnTimeout(null, 0, TimeUnit.SECONDS).join()));
     waited.get();
-    take(getSendMethod()).refuse("InvalidRecord", false);
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
     expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
   }
 
   @Test
   void aFailedChainedSendRetriesTheJob() throws Exception {
-    var out = producer();
+    var out = failingProducer();
     var chained = new CompletableFuture<Object>();
     start(
         1,
         LONG_MS,
         job -> chained.complete(out.send(null, "ok").thenCompose(at -> out.send(null, "ok"))));
     chained.get();
-    take(getSendMethod()).reply(SendResponse.newBuilder().addPartitions(0).addOffsets(0).build());
-    take(getSendMethod()).refuse("InvalidRecord", false);
+    take(getSendBatchesMethod()).reply(stored(0));
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
     expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
   }
 
   @Test
   void anotherFlushDoesNotHideAFailureFromItsHandler() throws Exception {
-    var out = producer();
+    var out = failingProducer();
     start(
         1,
         LONG_MS,
@@ -270,11 +263,7 @@ class WorkerTest extends FakeBroker {
 
   @Test
   void aShutdownHookDoesNotWaitForTheHandlerThatExits() throws Exception {
-    String path = System.getProperty("java.class.path");
-    var process =
-        new ProcessBuilder(
-                "java", "-XX:TieredStopAtLevel=1", "-cp", path, Exiting.class.getName(), address)
-            .start();
+    var process = java(Exiting.class.getName(), address);
     try {
       authenticateUntil(() -> wasCalled(getReceiveMethod()));
       take(getReceiveMethod()).reply(oneJob(LONG_MS));
@@ -282,5 +271,185 @@ class WorkerTest extends FakeBroker {
     } finally {
       process.destroyForcibly();
     }
+  }
+
+  private static ReceiveResponse jobs(int first, int count, boolean mayPrefetch) {
+    var response = ReceiveResponse.newBuilder().setLeaseMs(LONG_MS).setMayPrefetch(mayPrefetch);
+    for (int offset = first; offset < first + count; offset++) {
+      response.addLeasesBuilder().setRecord(record(offset)).setReceipt("" + offset);
+    }
+    return response.build();
+  }
+
+  private Worker<String> start(
+      Worker.Options options, ReceiveResponse first, Worker.Handler<String> handler)
+      throws Exception {
+    var starting = async(() -> client.work("t", Codec.string(), options, handler));
+    take(getReceiveMethod()).reply(first);
+    return starting.get();
+  }
+
+  /** Confirms this many actions, and returns them by receipt. */
+  private Map<String, SettleAction> settle(int count) throws Exception {
+    var actions = new HashMap<String, SettleAction>();
+    while (actions.size() < count) {
+      var call = take(getSettleMethod());
+      var response = SettleResponse.newBuilder();
+      for (var action : call.request.getActionsList()) {
+        actions.put(action.getReceipt(), action.getAction());
+        response.addOutcomes(RECEIPT_OUTCOME_DONE);
+      }
+      call.reply(response.build());
+    }
+    return actions;
+  }
+
+  @Test
+  void outcomesShareACallAndDoNotOccupySlots() throws Exception {
+    var gate = new CompletableFuture<Void>();
+    var last = new CompletableFuture<Void>();
+    start(
+        new Worker.Options("g", 1),
+        jobs(0, 50, true),
+        job -> {
+          if (job.message().offset() == 1) {
+            gate.get();
+          } else if (job.message().offset() == 49) {
+            last.complete(null);
+            new CompletableFuture<>().get();
+          }
+        });
+    var first = take(getSettleMethod());
+    assertEquals(1, first.request.getWorker().getConcurrency());
+    gate.complete(null);
+    last.get();
+    first.reply(SettleResponse.newBuilder().addOutcomes(RECEIPT_OUTCOME_DONE).build());
+    assertEquals(48, take(getSettleMethod()).request.getActionsCount());
+  }
+
+  @Test
+  void quickJobsArePrefetchedOnlyWhileTheBrokerAllowsIt() throws Exception {
+    start(new Worker.Options("g", 1), jobs(0, 1, false), job -> {});
+    for (int offset = 1; offset < 10; offset++) {
+      settle(1);
+      var receive = take(getReceiveMethod());
+      assertEquals(1, receive.request.getMaxRecords());
+      receive.reply(jobs(offset, 1, offset == 9));
+    }
+    settle(1);
+    assertTrue(take(getReceiveMethod()).request.getMaxRecords() > 1);
+  }
+
+  @Test
+  void jobsBehindASlowOneAreReleased() throws Exception {
+    start(new Worker.Options("g", 1), jobs(0, 3, true), job -> Thread.sleep(LONG_MS));
+    assertEquals(Map.of("1", SETTLE_ACTION_RELEASE, "2", SETTLE_ACTION_RELEASE), settle(2));
+    Thread.sleep(200);
+    assertFalse(wasCalled(getReceiveMethod()));
+  }
+
+  @Test
+  void aRiskyJobStartsOnlyWhenEarlierOutcomesAreSettled() throws Exception {
+    var started = new CompletableFuture<Void>();
+    start(
+        new Worker.Options("g", 1),
+        jobs(0, 1, true),
+        job -> {
+          if (job.message().offset() == 1) {
+            started.complete(null);
+          }
+        });
+    take(getReceiveMethod()).reply(jobs(1, 1, false));
+    assertWaiting(started);
+    settle(1);
+    started.get();
+  }
+
+  @Test
+  void aHandlerThatIgnoresItsTimeLimitLosesItsSlotAndItsResult() throws Exception {
+    var gate = new CompletableFuture<Void>();
+    var options = new Worker.Options("g", 1).withTimeLimit(Duration.ofHours(1));
+    var first = jobs(0, 1, false).toBuilder().setTimeLimitMs(500).build();
+    var worker = start(options, first, job -> gate.join());
+    var action = expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
+    assertTrue(action.getReason().startsWith("TimeLimitExceeded: "));
+    assertTrue(action.getTraceback().contains("CompletableFuture.join"));
+    take(getReceiveMethod());
+    worker.close();
+    gate.complete(null);
+    Thread.sleep(200);
+    assertFalse(wasCalled(getSettleMethod()));
+  }
+
+  @Test
+  void anExplicitAcknowledgementFailsWithItsSend() throws Exception {
+    var out = failingProducer();
+    start(
+        1,
+        LONG_MS,
+        job -> {
+          out.send(null, "ok");
+          assertThrows(LogClusterException.class, job::ack);
+        });
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
+    assertEquals("InvalidRecord:", expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE).getReason());
+  }
+
+  @Test
+  void aHandlersFlushLeavesTheFailuresOfOthers() throws Exception {
+    var out = failingProducer();
+    out.send(null, "?");
+    start(1, LONG_MS, job -> out.flush());
+    expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
+    assertThrows(LogClusterException.class, out::flush);
+  }
+
+  @Test
+  void aCallbackMayAcknowledgeItsJob() throws Exception {
+    var out = failingProducer();
+    start(1, LONG_MS, job -> out.send(null, "ok").thenRun(job::ack).join());
+    take(getSendBatchesMethod()).reply(stored(0));
+    expect(SETTLE_ACTION_ACKNOWLEDGE, RECEIPT_OUTCOME_DONE);
+  }
+
+  @Test
+  void aFailingPartitionDoesNotHoldUpTheOutcomesOfOthers() throws Exception {
+    var first = jobs(0, 3, true).toBuilder();
+    first.getLeasesBuilder(2).setPartition(1);
+    start(new Worker.Options("g", 3), first.build(), job -> {});
+    while (true) {
+      var call = take(getSettleMethod());
+      if (call.request.getActionsList().stream().allMatch(a -> a.getReceipt().equals("2"))) {
+        return;
+      }
+      call.refuse("LeaderNotAvailable", true);
+    }
+  }
+
+  @Test
+  void closeReleasesWaitingJobsAndCancelsHandlersAtItsDeadline() throws Exception {
+    start(new Worker.Options("g", 1), jobs(0, 2, true), job -> Thread.sleep(LONG_MS));
+    var closing = background(() -> client.close(Duration.ofMillis(200)));
+    assertEquals(Map.of("0", SETTLE_ACTION_RETRY, "1", SETTLE_ACTION_RELEASE), settle(2));
+    assertTrue(errorOf(closing).getMessage().contains("jobs of t"));
+  }
+
+  @Test
+  void aHandlerRunsInTheTraceContextOfItsRecord() throws Exception {
+    var events = new LinkedBlockingQueue<String>();
+    var propagator =
+        new Propagator(
+            headers -> {},
+            headers -> {
+              events.add(headers.get("traceparent"));
+              return () -> events.add("left");
+            });
+    client = connect(options -> options.propagator(propagator));
+    var first = jobs(0, 1, false).toBuilder();
+    var header = first.getLeasesBuilder(0).getRecordBuilder().addHeadersBuilder();
+    header.setKey("traceparent").setValue(bytes("entered"));
+    start(new Worker.Options("g", 1), first.build(), job -> events.add("handled"));
+    settle(1);
+    assertEquals(List.of("entered", "handled", "left"), List.copyOf(events));
   }
 }

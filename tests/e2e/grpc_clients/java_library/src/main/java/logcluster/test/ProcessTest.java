@@ -1,0 +1,265 @@
+package logcluster.test;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static logcluster.v1.MessagingServiceGrpc.getSubscribeMethod;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.grpc.Status;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.function.Consumer;
+import java.util.stream.IntStream;
+import logcluster.client.AckMode;
+import logcluster.client.LogClusterException;
+import logcluster.client.ProcessOptions;
+import logcluster.v1.SubscribeRequest;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+
+class ProcessTest extends FakeStream {
+  private final BlockingQueue<Long> started = new LinkedBlockingQueue<>();
+  private final Map<Long, CompletableFuture<Void>> gates = new ConcurrentHashMap<>();
+  private CompletableFuture<Void> processing;
+
+  @BeforeEach
+  void open() throws Exception {
+    subscribe(AckMode.AUTOMATIC);
+  }
+
+  /** Each handler ignores interrupts, and ends as the test says. */
+  private void process(Consumer<ProcessOptions<String>> options) {
+    processing =
+        background(
+            () ->
+                subscription.process(
+                    message -> {
+                      var gate = new CompletableFuture<Void>();
+                      gates.put(message.offset(), gate);
+                      started.add(message.offset());
+                      gate.join();
+                    },
+                    options));
+  }
+
+  /** Delivers a record for each letter, which is its key. */
+  private void deliver(String keys) {
+    deliver(
+        IntStream.range(0, keys.length())
+            .mapToObj(i -> batch(i, keys.substring(i, i + 1).strip(), bytes("value")))
+            .toList());
+  }
+
+  private void assertStarts(Long... offsets) throws InterruptedException {
+    var actual = new ArrayList<Long>();
+    while (actual.size() < offsets.length) {
+      actual.add(started.take());
+    }
+    assertEquals(List.of(offsets), actual.stream().sorted().toList());
+  }
+
+  private void assertNoneStarts() throws InterruptedException {
+    assertNull(started.poll(300, MILLISECONDS));
+  }
+
+  private void finish(long offset) {
+    gates.get(offset).complete(null);
+  }
+
+  private void fail(long offset) {
+    gates.get(offset).completeExceptionally(new IOException("broken"));
+  }
+
+  @Test
+  void aSlowKeyDelaysOnlyItself() throws Exception {
+    process(o -> o.concurrency(3));
+    deliver("a".repeat(500) + "  b");
+    assertStarts(0L, 500L, 501L);
+    assertNoneStarts();
+    finish(501);
+    assertStarts(502L);
+    finish(0);
+    assertStarts(1L);
+    awaitAcknowledgement(0);
+  }
+
+  @Test
+  void aFailureWaitsForTheOthersAndTheNextCallRepeatsOnlyWhatIsUnfinished() throws Exception {
+    process(o -> o.concurrency(2));
+    deliver("abac");
+    assertStarts(0L, 1L);
+    fail(0);
+    assertWaiting(processing);
+    finish(1);
+    var thrown = assertThrows(ExecutionException.class, processing::get);
+    assertInstanceOf(IOException.class, thrown.getCause());
+    assertTrue(started.isEmpty());
+    assertReopensAfter();
+    process(o -> o.concurrency(3));
+    deliver("abac");
+    assertStarts(0L, 3L);
+    finish(0);
+    awaitAcknowledgement(1);
+  }
+
+  @Test
+  void aRetryTakesNoSlotAndKeepsTheOrderOfItsKey() throws Exception {
+    process(o -> o.retry((message, error, attempt) -> attempt < 2));
+    deliver("aab");
+    assertStarts(0L);
+    fail(0);
+    assertStarts(2L);
+    finish(2);
+    assertStarts(0L);
+    fail(0);
+    assertThrows(ExecutionException.class, processing::get);
+    assertTrue(started.isEmpty());
+  }
+
+  @Test
+  void aHungHandlerLosesItsSlotButKeepsItsKey() throws Exception {
+    var errors = new LinkedBlockingQueue<Throwable>();
+    process(o -> o.timeLimit(Duration.ofSeconds(1)).retry((m, error, n) -> errors.add(error)));
+    deliver("aab");
+    assertStarts(0L);
+    assertStarts(2L);
+    finish(2);
+    assertEquals("TimeLimitExceeded", ((LogClusterException) errors.take()).name());
+    assertNoneStarts();
+    finish(0);
+    assertStarts(0L);
+    assertEquals(List.of(), acknowledged(stream.later));
+  }
+
+  @Test
+  void aRecallFillsTheGapsAndStartsNothingBeyond() throws Exception {
+    process(o -> o.concurrency(2));
+    deliver("aabc");
+    assertStarts(0L, 2L);
+    recall();
+    assertNothingIsReported();
+    finish(2);
+    finish(0);
+    assertStarts(1L);
+    finish(1);
+    assertEquals(List.of(2L), acknowledged(List.of(awaitRequest(SubscribeRequest::getRecalled))));
+    assertTrue(started.isEmpty());
+  }
+
+  @Test
+  void aRecallGivesUpARetryWithTheRestOfItsKey() throws Exception {
+    process(o -> o.concurrency(2).retry());
+    deliver("aab");
+    assertStarts(0L, 2L);
+    finish(2);
+    recall();
+    assertNothingIsReported();
+    fail(0);
+    assertEquals(0, awaitRequest(SubscribeRequest::getRecalled).getAcknowledgementsCount());
+    assertNoneStarts();
+    deliver("aab");
+    assertStarts(0L);
+    finish(0);
+    assertStarts(1L);
+    finish(1);
+    awaitAcknowledgement(2);
+  }
+
+  @Test
+  void aKeyDoesNotRunTwiceAfterAReconnectionIntoAnotherPass() throws Exception {
+    process(o -> o.concurrency(2));
+    deliver("a");
+    assertStarts(0L);
+    stream.end(Status.UNAVAILABLE);
+    pass = "reset";
+    accept();
+    assertFalse(stream.request.getIsBusy());
+    deliver("a");
+    assertNoneStarts();
+    finish(0);
+    assertStarts(0L);
+    assertNothingIsReported();
+  }
+
+  @Test
+  void closeFillsTheGapsAndCommits() throws Exception {
+    process(o -> o.concurrency(2));
+    deliver("aabc");
+    assertStarts(0L, 2L);
+    var closing = background(client::close);
+    assertWaiting(closing);
+    finish(2);
+    finish(0);
+    assertStarts(1L);
+    finish(1);
+    processing.get();
+    awaitAcknowledgement(2);
+    stream.halfClosed.get();
+    stream.end(Status.OK);
+    closing.get();
+    assertTrue(started.isEmpty());
+  }
+
+  @Test
+  void closeCommitsWhatIsFinishedAtItsDeadline() throws Exception {
+    process(o -> {});
+    deliver("ab");
+    assertStarts(0L);
+    finish(0);
+    assertStarts(1L);
+    stream.halfClosed.thenRun(() -> stream.end(Status.OK));
+    var error = assertThrows(LogClusterException.class, () -> client.close(Duration.ofMillis(50)));
+    assertTrue(error.getMessage().contains("1 records of t"));
+    processing.get();
+    stream.halfClosed.get();
+    assertEquals(List.of(0L), acknowledged(stream.later));
+  }
+
+  @Test
+  void aHandlerMayCloseItsSubscription() throws Exception {
+    stream.halfClosed.thenRun(() -> stream.end(Status.OK));
+    deliver("ab");
+    subscription.process(message -> subscription.close());
+    assertEquals(List.of(0L), acknowledged(stream.later));
+  }
+
+  @Test
+  void aFailedSendFailsOnlyItsOwnRecordAndEndsProcessing() throws Exception {
+    var out = failingProducer();
+    var hasFailed = new CompletableFuture<Void>();
+    deliver("ab");
+    processing =
+        background(
+            () ->
+                subscription.process(
+                    message -> {
+                      if (message.offset() == 1) {
+                        out.send(null, "?");
+                        hasFailed.complete(null);
+                      }
+                      hasFailed.get();
+                    },
+                    o -> o.concurrency(2)));
+    assertEquals("InvalidRecord", errorOf(processing).name());
+    var reading = async(() -> subscription.next(1));
+    while (!reading.isDone()) {
+      if (wasCalled(getSubscribeMethod())) {
+        accept(0, 1);
+      }
+      Thread.sleep(5);
+    }
+    assertEquals(1, reading.get().get(0).offset());
+  }
+}
