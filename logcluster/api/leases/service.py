@@ -6,15 +6,15 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from logcluster.broker.requests.leases import LeasedRecords, LeaseRequests
-from logcluster.broker.requests.partitions import in_turns
 from logcluster.model.queues import LeaseOutcome
 from logcluster.rpc.callers import caller_of
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import leases_pb2 as pb, leases_pb2_grpc
-from logcluster.wire.record_messages import record_message
+from logcluster.wire.record_messages import fill_record
 
 Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent."""
+RECORDS_PER_TURN: Final = 256
 RECEIPT_OUTCOMES: Final[dict[LeaseOutcome, pb.ReceiptOutcome.ValueType]] = {
     "done": pb.RECEIPT_OUTCOME_DONE,
     "finished": pb.RECEIPT_OUTCOME_FINISHED,
@@ -67,14 +67,13 @@ class LeaseServicer(leases_pb2_grpc.LeaseServiceServicer):
 
 async def add_leases(add: Callable[..., pb.RecordLease], records: LeasedRecords, turns: LoopBudget) -> None:
     """Encode leased records, given the `add` method of a response's field."""
-    async for leased in in_turns(records, turns):
-        record = record_message(leased.key, leased.value, leased.headers)
-        record.offset, record.timestamp_ms = leased.offset, leased.timestamp_ms
-        add(
-            partition=leased.partition,
-            record=record,
-            receipt=leased.receipt,
-            delivery_count=leased.delivery_count,
-            first_delivered_ms=leased.first_delivered_ms,
-            until_ms=leased.until_ms,
-        )
+    for start in range(0, len(records), RECORDS_PER_TURN):
+        if start:
+            await turns.next()
+        for leased in records[start : start + RECORDS_PER_TURN]:
+            lease = add()  # assigning to a message in place is much faster than building and copying one
+            lease.partition, lease.receipt = leased.partition, leased.receipt
+            lease.delivery_count, lease.first_delivered_ms = leased.delivery_count, leased.first_delivered_ms
+            lease.until_ms, record = leased.until_ms, lease.record
+            record.offset, record.timestamp_ms = leased.offset, leased.timestamp_ms
+            fill_record(record, leased.key, leased.value, leased.headers)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, cast
+from itertools import groupby
+from operator import attrgetter
+from typing import Final, NamedTuple, cast
 
 from logcluster.broker.queues import waiting
 from logcluster.broker.queues.bodies import Reservation, response_size_bytes
@@ -36,6 +38,15 @@ SETTLEMENT_KINDS: Final[dict[int, SettlementKind]] = {
     messaging_pb2.SETTLE_ACTION_EXTEND: "renew",
     messaging_pb2.SETTLE_ACTION_RELEASE: "release",
 }
+
+
+class _Action(NamedTuple):
+    """An action whose receipt is valid. `delivery` is its offset and delivery count."""
+
+    position: int
+    kind: SettlementKind
+    delivery: tuple[int, int]
+    message: messaging_pb2.ReceiptAction
 
 
 class LeaseLeader:
@@ -157,21 +168,30 @@ class LeaseLeader:
         """Apply the actions of a worker in order. Cancellation: it may be done."""
         self._queues.environment.on_lease_request(request.queue.group, 0)
         queue, core = await self._loaded(request.queue, timeout_ms)
-        actions = [(action, verify_receipt(core.leases.key, action.receipt)) for action in request.actions]
-        ending = [delivery for one, delivery in actions if delivery and SETTLEMENT_KINDS[one.action] != "renew"]
+        key = core.leases.key
+        actions = [
+            _Action(index, SETTLEMENT_KINDS[message.action], delivery, message)
+            for index, message in enumerate(request.actions)
+            if (delivery := verify_receipt(key, message.receipt))
+        ]
+        ending = [action.delivery for action in actions if action.kind != "renew"]
         await queue.changed.until(
             lambda: queue.is_over or not core.transactions.holds_lease(ending), TRANSACTION_WAIT_MS
         )
         await queue.require_core(timeout_ms=timeout_ms)
         times = self._clock.monotonic_ms(), self._clock.now_ms()
         core.expire(*times)
-        outcomes = [
-            "invalid" if delivery is None else core.lease_settlements.apply(_settlement(action, *delivery), *times)
-            for action, delivery in actions
-        ]
-        for action, delivery in actions if request.worker.id else ():
-            if action.action == messaging_pb2.SETTLE_ACTION_EXTEND and delivery and core.leases.is_current(*delivery):
-                core.leases.set_holder(delivery[0], _holder(request.worker))
+        outcomes: list[LeaseOutcome] = ["invalid"] * len(request.actions)
+        for kind, group in groupby(actions, attrgetter("kind")):
+            alike = list(group)
+            if kind == "accept":
+                settled = core.lease_settlements.accept([action.delivery for action in alike])
+            else:
+                settled = [core.lease_settlements.apply(_settlement(action), *times) for action in alike]
+            for action, outcome in zip(alike, settled, strict=True):
+                outcomes[action.position] = outcome
+                if kind == "renew" and request.worker.id and core.leases.is_current(*action.delivery):
+                    core.leases.set_holder(action.delivery[0], _holder(request.worker))
         core.require_write()
         queue.look_again()
         await _keep(queue, timeout_ms)
@@ -286,16 +306,17 @@ def _holder(worker: messaging_pb2.WorkerInfo) -> Holder:
     return Holder(worker.id, worker.process, has_time_limit=worker.time_limit_ms > 0)
 
 
-def _settlement(action: messaging_pb2.ReceiptAction, offset: int, delivery_count: int) -> Settlement:
+def _settlement(action: _Action) -> Settlement:
+    (offset, delivery_count), message = action.delivery, action.message
     return Settlement(
         (offset,),
         delivery_count,
-        SETTLEMENT_KINDS[action.action],
-        is_returned=action.action == messaging_pb2.SETTLE_ACTION_RELEASE,
-        delay_ms=action.delay_ms if action.HasField("delay_ms") else None,
-        error=action.reason.partition(": ")[0],
-        reason=action.reason,
-        traceback=action.traceback,
+        action.kind,
+        is_returned=message.action == messaging_pb2.SETTLE_ACTION_RELEASE,
+        delay_ms=message.delay_ms if message.HasField("delay_ms") else None,
+        error=message.reason.partition(": ")[0],
+        reason=message.reason,
+        traceback=message.traceback,
     )
 
 

@@ -155,7 +155,8 @@ class LeaseRequests:
         queue = self._queue(caller, request.group, request.topic)
         _check_count(request.actions)
         _check_worker(request.worker)
-        for action in request.actions:
+        actions = list(request.actions)  # each access to a repeated field creates an object
+        for action in actions:
             if action.action not in SETTLEMENT_KINDS:
                 raise InvalidRequest(f"{action.action} is not an action", hint="set `action` for every receipt")
             if action.delay_ms < 0:
@@ -165,11 +166,11 @@ class LeaseRequests:
             if action.traceback:
                 action.traceback = truncate_utf8(action.traceback, QUEUE_TRACEBACK_BYTES_MAX)
         with self._presence.call(queue, request.worker, caller.address) as worker:
-            extensions = [one.delay_ms for one in request.actions if one.action == messaging_pb2.SETTLE_ACTION_EXTEND]
-            worker.lease_count = max(worker.lease_count - len(request.actions), 0) + len(extensions)
+            extensions = [one.delay_ms for one in actions if one.action == messaging_pb2.SETTLE_ACTION_EXTEND]
+            worker.lease_count = max(worker.lease_count - len(actions), 0) + len(extensions)
             if extensions:
                 worker.lease_ms = min(max(extensions), LEASE_MS_MAX) or worker.lease_ms or self._default_lease_ms(queue)
-            return await self._workers.settle(queue, request.actions, request.worker)
+            return await self._workers.settle(queue, actions, request.worker)
 
     async def accept_in_transaction(
         self, caller: Caller, group: str, topic: str, receipts: Sequence[str], transaction: TransactionIdentity

@@ -31,6 +31,8 @@ from logcluster.model.queues import LeaseTerm, QueuePolicy, QueueProgress, Queue
 
 LOST_ALONE_COUNT: Final = 2
 """A record that was lost with so many workers is handed out alone: it may be what killed them."""
+KEYED_LEASES_MAX: Final = 32
+"""An unordered queue stores more leases of one response without their keys, each of which would need its own run."""
 WINDOW_LENGTH_MAX: Final = 1_000_000
 """A byte each. Beyond that, what is open is kept one by one."""
 EXPIRED_AT_ONCE_MAX: Final = 10_000
@@ -335,7 +337,8 @@ class Backlog:
         for offset in offsets if self.pending_delays else ():
             self.pending_delays.pop(offset, None)
         if histories:
-            self.delivery_states.begin_leased(histories, term)
+            with_keys = self.order.is_kept or len(histories) <= KEYED_LEASES_MAX
+            self.delivery_states.begin_leased(histories, term, with_keys=with_keys)
             self._pass(offsets)
         return histories
 

@@ -177,7 +177,7 @@ class DeliveryStates:
         self._removed.discard(offset)
         return history
 
-    def begin_leased(self, histories: Sequence[DeliveryHistory], term: LeaseTerm) -> None:
+    def begin_leased(self, histories: Sequence[DeliveryHistory], term: LeaseTerm, *, with_keys: bool) -> None:
         """Keep new, ascending histories from now on, with their first lease. They are stored as runs."""
         first = previous = histories[0]
         for history in histories:
@@ -187,16 +187,17 @@ class DeliveryStates:
             if (
                 history.offset > previous.offset + 1
                 or history.expires_at_ms != first.expires_at_ms
-                or history.key_hash != first.key_hash
+                or (with_keys and history.key_hash != first.key_hash)
                 or history.priority != first.priority
             ):
-                self._add_run(first, previous, term)
+                self._add_run(first, previous, term, with_keys=with_keys)
                 first = history
             previous = history
-        self._add_run(first, previous, term)
+        self._add_run(first, previous, term, with_keys=with_keys)
 
-    def _add_run(self, first: DeliveryHistory, last: DeliveryHistory, term: LeaseTerm) -> None:
-        self._runs.add(range(first.offset, last.offset + 1), term, first.key_hash, first.expires_at_ms, first.priority)
+    def _add_run(self, first: DeliveryHistory, last: DeliveryHistory, term: LeaseTerm, *, with_keys: bool) -> None:
+        key_hash = first.key_hash if with_keys else None
+        self._runs.add(range(first.offset, last.offset + 1), term, key_hash, first.expires_at_ms, first.priority)
 
     def change(self, history: DeliveryHistory) -> None:
         """It is not as it was written."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from logcluster.core.queues.acquisition_locks import AcquisitionLocks, Lock
 from logcluster.core.queues.archiving import Archiver
 from logcluster.core.queues.backlog import Backlog
@@ -26,21 +28,34 @@ class LeaseSettlements:
         self._leases = leases
         self._failures = failures
 
+    def accept(self, deliveries: Sequence[tuple[int, int]]) -> list[LeaseOutcome]:
+        """Accept deliveries, given by offset and delivery count. They are finished together, which costs far less."""
+        obstacles = [self._obstacle_to_accepting(*delivery) for delivery in deliveries]
+        free = [delivery for delivery, obstacle in zip(deliveries, obstacles, strict=True) if obstacle is None]
+        outcomes = iter(self._leases.delete(free, "if-free") if free else ())
+        return [obstacle or next(outcomes) for obstacle in obstacles]
+
+    def _obstacle_to_accepting(self, offset: int, delivery_count: int) -> LeaseOutcome | None:
+        history = self._history(offset)
+        if history is None:
+            is_accepted = self._backlog.is_passed(offset) and offset not in self._archiver.remembered
+            return "finished" if is_accepted else "expired"
+        # ablation lease-first-outcome: False
+        if history.is_refused(delivery_count):
+            return "expired"
+        return None
+
     def apply(self, settlement: Settlement, now_ms: int, wall_ms: int) -> LeaseOutcome:
-        """Settle one record. For a renewal, `delay_ms` is the new duration. A repetition changes nothing."""
+        """Settle one record. For a renewal, `delay_ms` is the new duration. It can be repeated."""
         (offset,), delivery_count, kind = settlement[:3]
         leases = self._leases
         if kind == "renew":
             return leases.change(offset, delivery_count, settlement.delay_ms, now_ms, wall_ms)
+        if kind == "accept":
+            return self.accept([(offset, delivery_count)])[0]
         history = self._history(offset)
         if history is None:
-            is_given_up = kind == "accept" and offset in self._archiver.remembered
-            return "finished" if self._backlog.is_passed(offset) and not is_given_up else "expired"
-        if kind == "accept":
-            # ablation lease-first-outcome: False
-            if history.is_refused(delivery_count):
-                return "expired"
-            return leases.delete([(offset, delivery_count)], "if-free")[0]
+            return "finished" if self._backlog.is_passed(offset) else "expired"
         if leases.is_current(offset, delivery_count) and history.transaction is None:
             lock = self._locks.drop(offset)
             leases.end(offset)
@@ -58,6 +73,7 @@ class LeaseSettlements:
         self._failures.fail(offset, lock, wall_ms, reason="the lease ended", delay_ms=delay_ms, is_lost=is_lost)
 
     def _history(self, offset: int) -> DeliveryHistory | None:
-        if offset in self._backlog.parked:
+        history = self._backlog.delivery_states.kept.get(offset)
+        if history is None and offset in self._backlog.parked:
             return DeliveryHistory.of_row(offset, self._backlog.parked.row(offset))
-        return self._backlog.delivery_states.kept.get(offset)
+        return history

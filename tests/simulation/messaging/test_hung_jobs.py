@@ -175,6 +175,18 @@ async def test_workers_are_listed_once_while_they_wait_or_work_at_any_broker(sce
 
 
 @scenario()
+async def test_a_busy_worker_is_listed_after_a_failover_and_outlives_its_topic(scene):
+    await scene.send("a")
+    await scene.receive(lease_ms=120_000, worker=worker("busy"))
+    await scene.fail_over()
+    await scene.world.sleep_ms(3_000)
+    assert [one.client_id for one in (await scene.client.admin.queues.describe("g")).sessions] == ["busy:1"]
+    await scene.client.admin.delete_topic("jobs")
+    await scene.world.sleep_ms(10_000)
+    assert scene.nodes[scene.entry].node.components.require(Queues).host.reported_workers.current() == []
+
+
+@scenario()
 async def test_made_up_workers_take_bounded_memory_and_release_it(scene):
     pools = [member.node.context.pools["queue_workers"] for member in scene.nodes.values()]
     before = [pool.used_bytes for pool in pools]

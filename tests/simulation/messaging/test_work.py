@@ -44,6 +44,37 @@ async def test_actions_survive_a_failover_and_can_be_repeated(scene):
         assert delay_ms <= scene.world.now_ms - began_ms < delay_ms + 500
 
 
+@scenario()
+async def test_the_actions_of_one_call_apply_in_order(scene):
+    await scene.send(*"abc")
+    a, b, c = [lease.receipt for lease in await scene.receive()]
+    steps = [
+        (a, "ACKNOWLEDGE", "DONE"),
+        ("0" * 64, "ACKNOWLEDGE", "INVALID"),
+        (a, "ACKNOWLEDGE", "DONE"),
+        (b, "RETRY", "DONE"),
+        (a, "RETRY", "FINISHED"),
+        (b, "ACKNOWLEDGE", "EXPIRED"),
+        (c, "ACKNOWLEDGE", "DONE"),
+        (c, "EXTEND", "FINISHED"),
+    ]
+    actions = [pb.ReceiptAction(receipt=receipt, action=f"SETTLE_ACTION_{action}") for receipt, action, _ in steps]
+    outcomes = await scene.clients[scene.entry].settle("g", "jobs", actions)
+    assert list(map(leases_pb2.ReceiptOutcome.Name, outcomes)) == [f"RECEIPT_OUTCOME_{step[2]}" for step in steps]
+    assert scene.core().unfinished(0, 10) == [1]
+
+
+@scenario()
+async def test_many_leases_with_different_keys_are_stored_as_one_run(scene):
+    await asyncio.gather(*[scene.producer.send("jobs", b"x", key=b"%d" % number) for number in range(600)])
+    leases = await scene.receive(1_000, max_wait_ms=1_000)
+    assert len(leases) == 600
+    assert not scene.core()._backlog.delivery_states._stored
+    await scene.fail_over()
+    assert await scene.receive() == []
+    assert await scene.settle("acknowledge", leases[300]) == "done"
+
+
 @scenario(delivery_count_limit=2, retry_backoff_ms=0, retry_errors="BadOrder=reject")
 async def test_dead_letters_equal_those_of_a_python_worker(scene):
     await scene.send("rejected", "failed", "named")
