@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final, Protocol
+from typing import Any, Final, Protocol, SupportsIndex, cast
 
 from logcluster.model.limits import UNAUTHENTICATED_REQUEST_BYTES_MAX
 from logcluster.rpc.first_bytes import FirstBytes
@@ -103,6 +104,28 @@ class Link:
         self._transport.abort()
 
 
+class _Reader(asyncio.StreamReader):
+    """A reader that its task can bypass while it waits, which saves three copies and a turn of the event loop.
+
+    Attributes:
+        bypass: is offered each part first, until it returns False.
+    """
+
+    bypass: Callable[[bytes], bool] | None = None
+
+    def feed_data(self, data: Iterable[SupportsIndex]) -> None:
+        if self.bypass is None or not self.bypass(cast(bytes, data)):
+            self.bypass = None
+            super().feed_data(data)
+
+
+async def _connect(**target: Any) -> tuple[_Reader, asyncio.StreamWriter]:
+    """Like `asyncio.open_connection`."""
+    loop, reader = asyncio.get_running_loop(), _Reader(limit=PART_SIZE_BYTES)
+    transport, protocol = await loop.create_connection(lambda: asyncio.StreamReaderProtocol(reader), **target)
+    return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
+
+
 class LinkSlots(Protocol):
     """Limits the connections. `remove` follows every `admit`."""
 
@@ -178,15 +201,13 @@ class GrpcForwarder:
         with suppress(OSError):
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with suppress(OSError):
-            outer_reader, outer = await asyncio.open_connection(sock=accepted, limit=PART_SIZE_BYTES)
+            outer_reader, outer = await _connect(sock=accepted)
             inner: asyncio.StreamWriter | None = None
             link = Link(address, outer.transport, self._budget, self._backlog, is_external=self._is_external)
             try:
                 if not self._slots.admit(link):
                     return
-                inner_reader, inner = await asyncio.open_connection(
-                    LOOPBACK, self._ports[is_tls], limit=PART_SIZE_BYTES
-                )
+                inner_reader, inner = await _connect(host=LOOPBACK, port=self._ports[is_tls])
                 await self._join(link, (outer_reader, outer), (inner_reader, inner))
             finally:
                 self._slots.remove(link)
@@ -197,8 +218,8 @@ class GrpcForwarder:
     async def _join(
         self,
         link: Link,
-        outer: tuple[asyncio.StreamReader, asyncio.StreamWriter],
-        inner: tuple[asyncio.StreamReader, asyncio.StreamWriter],
+        outer: tuple[_Reader, asyncio.StreamWriter],
+        inner: tuple[_Reader, asyncio.StreamWriter],
     ) -> None:
         """Pass bytes on in both directions until one side ends."""
         port = inner[1].get_extra_info("sockname")[1]
@@ -217,16 +238,26 @@ class GrpcForwarder:
             del self._links[port]
             link.closed()
 
-    async def _pass_on(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, link: Link, *, is_output: bool
-    ) -> None:
+    async def _pass_on(self, reader: _Reader, writer: asyncio.StreamWriter, link: Link, *, is_output: bool) -> None:
+        def write(part: bytes) -> None:
+            if is_output:
+                link.sent_bytes += len(part)
+            writer.write(part)
+
+        def write_at_once(part: bytes) -> bool:
+            is_ready = not (writer.is_closing() or writer.transport.get_write_buffer_size())
+            if is_written := is_ready and (is_output or link.is_authenticated):
+                write(part)
+            return is_written
+
         with suppress(OSError):
-            while part := await reader.read(PART_SIZE_BYTES):
-                if is_output:
-                    link.sent_bytes += len(part)
-                elif not link.is_authenticated:
+            while True:
+                reader.bypass = write_at_once
+                part = await reader.read(PART_SIZE_BYTES)
+                reader.bypass = None
+                if part and not (is_output or link.is_authenticated):
                     await link.admit(len(part), self._clock)
-                if writer.is_closing():  # uvloop raises RuntimeError for a write to a closed transport
+                if not part or writer.is_closing():  # uvloop raises RuntimeError for a write to a closed transport
                     return
-                writer.write(part)
+                write(part)
                 await writer.drain()
