@@ -17,11 +17,9 @@ _DATA_TAG: Final = bytes((EncodedRecords.DATA_FIELD_NUMBER << 3 | _SIZED,))
 
 def batch_field(header: BatchHeader, records: Buffer, count: int) -> tuple[bytes, Buffer]:
     """Encode records of a batch as one item of `PartitionRecords.batches`."""
+    head = EncodedRecords(count=count, base_offset=header.base_offset, base_timestamp_ms=header.base_timestamp_ms)
     if header.attributes & APPEND_TIME_FLAG:
-        head = EncodedRecords(is_append_time=True, base_timestamp_ms=header.max_timestamp_ms)
-    else:
-        head = EncodedRecords(base_timestamp_ms=header.base_timestamp_ms)
-    head.count, head.base_offset = count, header.base_offset
+        head.is_append_time, head.base_timestamp_ms = True, header.max_timestamp_ms
     start = head.SerializeToString() + _DATA_TAG + encode_varint(len(records))
     return _BATCHES_TAG + encode_varint(len(start) + len(records)) + start, records
 

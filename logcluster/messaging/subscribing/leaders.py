@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
+
+from google.protobuf.message import Message
 
 from logcluster.client.connections import call
 from logcluster.client.retry import is_transient
@@ -11,10 +13,11 @@ from logcluster.core.messaging.window import Track
 from logcluster.messaging.subscribing.session import Session
 from logcluster.model.errors import BrokerNotAvailable, LogClusterError
 from logcluster.model.ids import Endpoint, TopicId
+from logcluster.wire.fetch_answers import FetchAnswer, FetchedPart, split_answer
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
-from logcluster.wire.gen.logcluster.v1.data_pb2_grpc import DataServiceStub
 from logcluster.wire.status import error_from_detail
 
+SERVICE: Final = pb.DESCRIPTOR.services_by_name["DataService"].full_name
 CALL_TIMEOUT_MS: Final = 8_000
 UNREACHABLE_MS: Final = 3_000
 """A dead leader is replaced sooner, so the fault may be between it and this broker."""
@@ -42,15 +45,23 @@ class Leaders:
         partition = self._backend.image().partition(TopicId(track.topic_id), track.partition)
         return 0 if partition is None else partition.leader_epoch
 
-    async def call(self, broker_id: int, method: str, request: object) -> Any:
+    async def fetch(self, broker_id: int, request: pb.FetchRequest) -> FetchAnswer | None:
+        """Like `_call`. The batches of the response are not copied."""
+        decode = split_answer if request.format == pb.FETCH_FORMAT_BATCHES else _parse_answer
+        answer: FetchAnswer | None = await self._call(broker_id, "Fetch", request, decode)
+        return answer
+
+    async def _call(self, broker_id: int, method: str, request: Message, decode: Callable[[bytes], object]) -> Any:
         """Call a method of `DataService`. Returns None after a transient error. Cancellation: atomic."""
         clock, broker = self._backend.clock, self._backend.image().brokers.get(broker_id)
         if broker is None:
             return None
         began_ms = clock.monotonic_ms()
-        stub = DataServiceStub(self._channels.channel(Endpoint(broker.host, broker.lane_port)))
+        stub = self._channels.channel(Endpoint(broker.host, broker.lane_port)).unary_unary(
+            f"/{SERVICE}/{method}", request_serializer=type(request).SerializeToString, response_deserializer=decode
+        )
         try:
-            response = await call(getattr(stub, method), request, timeout_ms=CALL_TIMEOUT_MS)
+            response = await call(stub, request, timeout_ms=CALL_TIMEOUT_MS)
         except LogClusterError as error:
             if not is_transient(error):
                 raise
@@ -71,7 +82,8 @@ class Leaders:
             request = pb.ListOffsetsRequest(isolation=pb.ISOLATION_READ_COMMITTED)
             for track in led:
                 request.partitions.add(topic=track.topic, topic_id=track.topic_id, partition=track.partition, **query)
-            if (response := await self.call(broker_id, "ListOffsets", request)) is None:
+            response = await self._call(broker_id, "ListOffsets", request, pb.ListOffsetsResponse.FromString)
+            if response is None:
                 continue
             for track, item in zip(led, response.partitions, strict=True):
                 if not item.error.code:
@@ -79,3 +91,9 @@ class Leaders:
                 elif not is_transient(error := error_from_detail(item.error)):
                     raise error
         return found
+
+
+def _parse_answer(data: bytes) -> FetchAnswer:
+    """For typed records, each of which `split_answer` would visit."""
+    response = pb.FetchResponse.FromString(data)
+    return FetchAnswer([FetchedPart(part, b"") for part in response.partitions], response.throttle_ms)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -33,7 +33,7 @@ RECORD_BYTES: Final = 64
 WHOLE_BATCH_BYTES_MAX: Final = ENCODED_WINDOW_BYTES // 4
 """A larger batch is cut, because it would take the room of other partitions."""
 TYPED_RECORD_COST: Final = 6
-BATCH_COST: Final = 12
+BATCH_COST: Final = 8
 CUT_RECORD_COST: Final = 3
 
 
@@ -124,11 +124,18 @@ class EncodedPart(Part):
     """
 
     def __init__(
-        self, window: Window, track: Track, leader_epoch: int, fetched: data_pb2.PartitionFetch, *, now_ms: int
+        self,
+        window: Window,
+        track: Track,
+        leader_epoch: int,
+        fetched: data_pb2.PartitionFetch,
+        *,
+        batches: Buffer,
+        now_ms: int,
     ) -> None:
         super().__init__(window, track, leader_epoch, fetched.next_offset, now_ms=now_ms)
         self.large: tuple[int, BatchHeader] | None = None
-        self._data = fetched.batches
+        self._data = bytes(batches)  # a view would hold the whole response
         self._batches: Iterator[tuple[int, BatchHeader]] = iterate_headers(self._data)
         self._aborted = AbortedFilter((one.producer_id, one.first_offset) for one in fetched.aborted_transactions)
         self._cutter: Cutter | None = None
@@ -139,7 +146,7 @@ class EncodedPart(Part):
         try:
             while not (self.is_done or self.large or response.is_full) and self._window.has_room(self.track):
                 if self._cutter is None:
-                    self._take_batch(response, fields)
+                    self._take_batches(response, fields)
                 elif not self._take_piece(self._cutter, response, fields):
                     break
                 self.is_done |= self.position >= self._next_offset
@@ -149,38 +156,58 @@ class EncodedPart(Part):
             self.is_done = True  # the next fetch meets the error again
         return fields
 
-    def _take_batch(self, response: Response, fields: list[Buffer]) -> None:
-        if (batch := next(self._batches, None)) is None:
-            return self._finish()
-        position, header = batch
-        response.cost += BATCH_COST
-        data, count = self._data, header.record_count
-        is_hidden = header.attributes & (TRANSACTIONAL_FLAG | CONTROL_FLAG) and self._aborted.hides(
-            header, data, position
-        )
-        if is_hidden or not count or header.next_offset <= self.position:
-            return self._advance(header.next_offset)
+    def _take_batches(self, response: Response, fields: list[Buffer]) -> None:
+        """Take whole batches while the room lasts. There may be one for each record, so they are counted together."""
+        room_count, room_bytes = self._window.room(self.track)
+        runs: list[list[int]] = []  # the first offset, the end offset and the size
+        try:
+            for position, header in self._batches:
+                response.cost += BATCH_COST
+                if (records := self._whole_records(position, header, room_count, response)) is not None:
+                    count, offset = header.record_count, header.base_offset
+                    size_bytes = len(records) + RECORD_BYTES * count
+                    if runs and runs[-1][1] == offset:
+                        runs[-1][1:] = offset + count, runs[-1][2] + size_bytes
+                    else:
+                        runs.append([offset, offset + count, size_bytes])
+                    fields += batch_field(header, records, count)
+                    response.size_bytes += len(records)
+                    room_count, room_bytes, self.position = room_count - count, room_bytes - size_bytes, offset + count
+                if room_count <= 0 or room_bytes <= 0 or self._cutter or self.large or response.is_full:
+                    break
+            else:
+                self._finish()
+        finally:
+            for start, end, size_bytes in runs:
+                self._window.sent(self.track, range(start, end), size_bytes)
+            self._advance(self.position)
+
+    def _whole_records(self, position: int, header: BatchHeader, count_max: int, response: Response) -> Buffer | None:
+        """Return the records of a batch. Otherwise skip it, open it to be cut, or make it `large`."""
+        data, count, attributes = self._data, header.record_count, header.attributes
+        is_hidden = attributes & (TRANSACTIONAL_FLAG | CONTROL_FLAG) and self._aborted.hides(header, data, position)
+        if is_hidden or not count:
+            self.position = max(self.position, header.next_offset)
+            return None
         start, end = position + HEADER_SIZE_BYTES, position + header.size_bytes
-        if header.attributes & CODEC_MASK:
+        if attributes & CODEC_MASK:
             try:
                 data = self._decompress(position, header, response.decompressed_bytes_max)
             except MessageTooLarge:
-                self.large = batch
+                self.large = position, header
                 return None
             start, end = 0, len(data)
             response.cost += decompression_cost(header.codec, end)
-        is_whole = (
+        if (
             header.base_offset >= self.position
             and count == header.last_offset_delta + 1  # after compaction, only the records tell their offsets
-            and count <= self._window.room(self.track).record_count
+            and count <= count_max
             and end - start + RECORD_BYTES * count <= WHOLE_BATCH_BYTES_MAX
             and not may_expire(data, start, end)
-        )
-        if not is_whole:
-            return self.open(Cutter(header, data, start, end, first_offset=self.position))
-        offsets = range(header.base_offset, header.base_offset + count)
-        self._add(header, memoryview(data)[start:end], offsets, response, fields)
-        return self._advance(offsets.stop)
+        ):
+            return memoryview(data)[start:end]
+        self.open(Cutter(header, data, start, end, first_offset=self.position))
+        return None
 
     def _take_piece(self, cutter: Cutter, response: Response, fields: list[Buffer]) -> bool:
         """Returns False if the next record needs a response of its own."""
@@ -194,19 +221,14 @@ class EncodedPart(Part):
                 raise MessageTooLarge(f"the record has {size_bytes:,} bytes, which exceeds the response size limit")
             response.cost += CUT_RECORD_COST * (len(piece.offsets) or RECORDS_PER_CUT_MAX)
             if piece.offsets:
-                self._add(cutter.header, piece.data, piece.offsets, response, fields)
+                self._window.sent(self.track, piece.offsets, len(piece.data) + RECORD_BYTES * len(piece.offsets))
+                fields += batch_field(cutter.header, piece.data, len(piece.offsets))
+                response.size_bytes += len(piece.data)
             self._advance(cutter.next_offset)
         if cutter.is_done:
             self._cutter, self.size_bytes = None, len(self._data)
             self.is_done = cutter.is_shortened  # the next fetch gets the rest
         return True
-
-    def _add(
-        self, header: BatchHeader, records: Buffer, offsets: Sequence[int], response: Response, fields: list[Buffer]
-    ) -> None:
-        self._window.sent(self.track, offsets, len(records) + RECORD_BYTES * len(offsets))
-        response.size_bytes += len(records)
-        fields += batch_field(header, records, len(offsets))
 
     def _decompress(self, position: int, header: BatchHeader, size_bytes_max: int) -> bytes:
         payload = memoryview(self._data)[position + HEADER_SIZE_BYTES : position + header.size_bytes]

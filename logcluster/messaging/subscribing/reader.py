@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Final
 
 from logcluster.broker.cluster_clock import expiry_ms
@@ -23,9 +23,11 @@ from logcluster.messaging.subscribing.parts import EncodedPart, Part, Response, 
 from logcluster.messaging.subscribing.session import Session, check_memory
 from logcluster.model.errors import LogClusterError, MessageTooLarge, OffsetOutOfRange
 from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, KIB, MIB
+from logcluster.record.compression import Buffer
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, TURN_COST_MAX, in_turns
 from logcluster.runtime.scope import TaskScope
+from logcluster.wire.fetch_answers import FetchAnswer
 from logcluster.wire.gen.logcluster.v1 import data_pb2, messaging_pb2 as pb
 from logcluster.wire.status import error_from_detail
 from logcluster.wire.subscribe_responses import partition_field
@@ -33,12 +35,14 @@ from logcluster.wire.subscribe_responses import partition_field
 log = get_logger("messaging")
 
 FETCH_BYTES_MIN: Final = 8 * KIB
-FETCH_BYTES_MAX: Final = MIB
+TYPED_FETCH_BYTES_MAX: Final = MIB
+ENCODED_FETCH_BYTES_MAX: Final = 4 * MIB
+"""A fetch costs as much as passing on about a megabyte."""
 GROWTH: Final = 8
-FREE_MEMORY_DIVISOR: Final = 32
+FREE_MEMORY_DIVISOR: Final = 16
 """A fetch or a response takes at most this fraction of the user's free memory."""
-KEPT_FETCHES_MAX: Final = 4
-"""Nothing is fetched while the unsent records amount to this many full fetches."""
+KEPT_BYTES_MAX: Final = 4 * MIB
+"""Nothing is fetched while more than this is unsent. It is less if memory is scarce."""
 DECOMPRESSED_ON_LOOP_BYTES_MAX: Final = MIB
 IDLE_WAIT_MS: Final = 2_000
 BUSY_WAIT_MS: Final = 100
@@ -76,6 +80,7 @@ class Reader:
         """When a partition began to fail, and when to try it again."""
         self._behind: set[Track] = set()
         self._wanted_bytes = FETCH_BYTES_MIN
+        self._fetch_bytes_max = ENCODED_FETCH_BYTES_MAX if session.options.encoded else TYPED_FETCH_BYTES_MAX
         self._kept_bytes = self._fetch_bytes = 0
         self._is_slow = False
 
@@ -99,11 +104,11 @@ class Reader:
         self._session.charge(added_bytes)
         self._kept_bytes += added_bytes
 
-    def _spare_bytes(self, size_bytes: int = FETCH_BYTES_MAX) -> int:
+    def _spare_bytes(self, size_bytes: int) -> int:
         return self._session.spare_bytes(size_bytes, FETCH_BYTES_MIN, divisor=FREE_MEMORY_DIVISOR)
 
     def _is_crowded(self) -> bool:
-        return bool(self._parts) and self._kept_bytes > KEPT_FETCHES_MAX * self._spare_bytes()
+        return bool(self._parts) and self._kept_bytes > self._spare_bytes(KEPT_BYTES_MAX)
 
     def _has_sendable(self) -> bool:
         return not self._window.is_full and any(map(self._window.has_room, self._parts))
@@ -137,7 +142,7 @@ class Reader:
         if self._kept_bytes <= FETCH_BYTES_MIN:
             return
         is_in_the_way = len(self._parts) < len(self._tracks) and self._is_crowded()
-        if is_in_the_way or self._spare_bytes() < FETCH_BYTES_MAX:
+        if is_in_the_way or self._spare_bytes(MIB) < MIB:
             stalled_ms = self._clock.monotonic_ms() - STALLED_MS
             for part in [part for part in self._parts.values() if part.fetched_ms <= stalled_ms]:
                 self._discard(part)
@@ -150,7 +155,7 @@ class Reader:
     async def _send(self) -> None:
         """Send one response, and let other work run."""
         session, window = self._session, self._window
-        size_bytes = self._spare_bytes()
+        size_bytes = self._spare_bytes(self._fetch_bytes_max)
         response = Response(
             size_bytes_max=size_bytes,
             decompressed_bytes_max=min(GROWTH * size_bytes, DECOMPRESSED_ON_LOOP_BYTES_MAX),
@@ -247,7 +252,9 @@ class Reader:
             self._session.rerouted.set()
             return BACKOFF_MS
         self._reserve(size_bytes)
-        is_idle = size_bytes <= FETCH_BYTES_MIN and not self._failing and self._behind.isdisjoint(tracks)
+        blocked = list(filterfalse(self._needs_records, self._tracks))
+        is_behind = not self._behind.isdisjoint(tracks)
+        is_idle = size_bytes <= FETCH_BYTES_MIN and not (self._failing or is_behind)
         is_encoded = self._session.options.encoded
         request = data_pb2.FetchRequest(
             max_wait_ms=IDLE_WAIT_MS if is_idle else BUSY_WAIT_MS,
@@ -256,6 +263,7 @@ class Reader:
             isolation=data_pb2.ISOLATION_READ_COMMITTED,
             format=data_pb2.FETCH_FORMAT_BATCHES if is_encoded else data_pb2.FETCH_FORMAT_RECORDS,
         )
+        share_bytes = max(size_bytes // max(1, len(self._behind)), MIB)
         asked: dict[tuple[str, int], tuple[Track, int, int]] = {}
         async for some in in_turns(tracks, self._clock):
             for track in some:
@@ -266,11 +274,12 @@ class Reader:
                     topic_id=track.topic_id,
                     partition=track.partition,
                     fetch_offset=track.position,
+                    max_bytes=share_bytes,
                     leader_epoch=epoch,
                     last_fetched_epoch=track.leader_epoch,
                 )
         earliest_ms = self._clock.monotonic_ms() + BACKOFF_MS
-        is_abandoned, response = await self._call(request, tracks)
+        is_abandoned, response = await self._call(request, blocked, is_poll=not is_behind)
         if response is None:
             self._reserve(0)
             if is_abandoned:
@@ -280,9 +289,9 @@ class Reader:
         failing = {track: self._failing[track] for track in tracks if track in self._failing}
         kept_bytes = self._kept_bytes
         async for answers in in_turns(response.partitions, self._clock):
-            for fetched in answers:
+            for fetched, batches in answers:
                 track, position, epoch = asked[fetched.topic, fetched.partition]
-                if track.position == position and self._take(track, epoch, fetched):
+                if track.position == position and self._take(track, epoch, fetched, batches):
                     self._tracks[track] = self._tracks.pop(track)
                     earliest_ms = 0
         self._reserve(0)
@@ -294,24 +303,23 @@ class Reader:
         return max(response.throttle_ms, earliest_ms - self._clock.monotonic_ms())
 
     async def _call(
-        self, request: data_pb2.FetchRequest, tracks: Sequence[Track]
-    ) -> tuple[bool, data_pb2.FetchResponse | None]:
+        self, request: data_pb2.FetchRequest, blocked: Sequence[Track], *, is_poll: bool
+    ) -> tuple[bool, FetchAnswer | None]:
         """Make a fetch, and meanwhile serve the partitions that had no room.
+
+        Args:
+            is_poll: it only waits for new records, so it is abandoned when a blocked partition needs a fetch.
 
         Returns:
             Whether the fetch was abandoned, and its response unless it has failed transiently.
         """
-        fetch = partial(self._leaders.call, self._broker_id, "Fetch", request)
-        asked = set(tracks)
-        blocked = [track for track in self._tracks if track not in asked and not self._needs_records(track)]
+        fetch = partial(self._leaders.fetch, self._broker_id, request)
         if not blocked:
             return False, await fetch()
-        # A fetch that only waits for new records is given up when another partition needs one.
-        waiting = blocked if self._behind.isdisjoint(asked) else []
         task = self._scope.spawn(fetch(), name="fetch")
         task.add_done_callback(lambda _: self._session.writable.notify())
         try:
-            await self._send_until(lambda: task.done() or any(map(self._needs_records, waiting)))
+            await self._send_until(lambda: task.done() or (is_poll and any(map(self._needs_records, blocked))))
             return (False, task.result()) if task.done() else (True, None)
         finally:
             task.cancel()
@@ -319,11 +327,11 @@ class Reader:
     def _adapt(self, fetched_bytes: int, *, is_behind: bool) -> None:
         if is_behind or 2 * fetched_bytes > FETCH_BYTES_MIN:
             size_bytes = max(fetched_bytes, self._wanted_bytes if is_behind else FETCH_BYTES_MIN)
-            self._wanted_bytes = min(size_bytes * GROWTH, FETCH_BYTES_MAX)
+            self._wanted_bytes = min(size_bytes * GROWTH, self._fetch_bytes_max)
         else:
             self._wanted_bytes = max(self._wanted_bytes // GROWTH, FETCH_BYTES_MIN)
 
-    def _take(self, track: Track, epoch: int, fetched: data_pb2.PartitionFetch) -> bool:
+    def _take(self, track: Track, epoch: int, fetched: data_pb2.PartitionFetch, batches: Buffer) -> bool:
         """Handle one partition of a response, and return whether it had anything to report."""
         self._large.pop(track, None)
         if fetched.next_offset < fetched.last_stable_offset:
@@ -336,8 +344,8 @@ class Reader:
             self._diverged(track, fetched.diverging_epoch)
         elif fetched.next_offset <= track.position:
             return False
-        elif self._session.options.encoded or fetched.records:
-            kind = EncodedPart if self._session.options.encoded else TypedPart
+        elif batches or fetched.records:
+            kind = partial(EncodedPart, batches=batches) if batches else TypedPart
             part = self._parts[track] = kind(self._window, track, epoch, fetched, now_ms=self._clock.monotonic_ms())
             self._keep(part.size_bytes)
         else:
