@@ -34,8 +34,8 @@ class MsgspecCodec:
         self._check = _instance_check(form)
         self._shape = Shape(form)
         self._encode = msgspec.json.Encoder().encode
-        self._decode: Callable[[bytes], Any] = msgspec.json.Decoder(form).decode
-        self.decode = self._decode
+        self._decode = msgspec.json.Decoder(form).decode
+        self.decode: Callable[[bytes], Any] = self._decode
         if any(isinstance(part, msgspec.inspect.FloatType) for part in _parts(msgspec.inspect.type_info(form), set())):
             self.decode = exact_decoder(self._decode, partial(msgspec.to_builtins, str_keys=True, enc_hook=_opaque))
 

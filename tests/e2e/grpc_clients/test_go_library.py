@@ -9,7 +9,7 @@ import pytest
 from e2e_support import ROOT
 from grpc_programs import GO_FLAGS, built
 
-from chaos.foreign.libraries import DRIVERS, LIBRARIES
+from chaos.foreign.libraries import LIBRARIES
 from logcluster.model import errors
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
