@@ -242,6 +242,14 @@ func TestClient(t *testing.T) {
 		b.equal(time.Since(began), 2*time.Minute)
 	})
 
+	scenario(t, "has nothing to report of an idle worker at a shutdown", func(b *broker) {
+		w := b.startWork(logcluster.WorkConfig{}, 0)
+		b.expectReceive(1)
+		b.is(b.client.Shutdown(cancelled()), nil)
+		b.is(<-w.result, nil)
+		b.is(<-b.startWork(logcluster.WorkConfig{}, 0).result, logcluster.ErrClosed)
+	})
+
 	scenario(t, "ends a shutdown in time although a handler still runs", func(b *broker) {
 		w, began := b.work(1), time.Now()
 		w.jobs[0].rest <- func() error { time.Sleep(time.Minute); return nil }

@@ -108,7 +108,7 @@ func (c *connector) dialName(ctx context.Context, address string) (conn net.Conn
 	if err != nil {
 		return nil, err
 	}
-	ips, err := lookup(ctx, host)
+	ips, err := lookup(ctx, cmp.Or(host, "localhost"))
 	if err != nil {
 		return nil, err
 	}

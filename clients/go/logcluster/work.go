@@ -104,18 +104,20 @@ type worker struct {
 	finished                int           // handlers since jobs last waited too long
 }
 
-func (w *worker) run(ctx context.Context) error {
+func (w *worker) run(ctx context.Context) (err error) {
+	if w.client.ctx.Err() != nil {
+		return errClientClosed
+	}
 	handlers, abort := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer abort(nil)
 	w.ctx, w.stop = context.WithCancel(ctx)
 	w.handlers = handlers
+	defer w.stop()
 	ended := make(chan struct{})
 	defer w.client.track(&w.client.readers, func() error {
 		w.stop()
 		<-ended
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		return w.failure
+		return err
 	})()
 	defer close(ended)
 	w.mu.Lock()
@@ -124,9 +126,7 @@ func (w *worker) run(ctx context.Context) error {
 	for w.ctx.Err() == nil || len(w.held) > 0 || w.receives > 0 {
 		if w.client.ctx.Err() != nil {
 			abort(ErrClosed)
-			w.fail(refusal(ErrClosed, "the worker for %s has not finished: %d jobs are unconfirmed, and may be delivered again",
-				w.config.Topic, len(w.held)).withDefinite(false))
-			break
+			return cmp.Or(w.failure, w.unconfirmed())
 		}
 		w.pause()
 		w.sweep(time.Now())
@@ -170,7 +170,7 @@ func (w *worker) receive(count int) {
 		w.receives, w.requested = w.receives-1, w.requested-count
 		if err == nil {
 			w.accept(response)
-		} else if w.ctx.Err() == nil {
+		} else if w.ctx.Err() == nil && ctx.Err() == nil {
 			w.fail(err)
 		}
 		w.dispatch()
@@ -200,6 +200,14 @@ func (w *worker) runHandler(l *lease) {
 func (w *worker) fail(err error) {
 	w.failure = cmp.Or(w.failure, err)
 	w.stop()
+}
+
+func (w *worker) unconfirmed() error {
+	if len(w.held) == 0 {
+		return nil
+	}
+	return refusal(ErrClosed, "%d jobs of %s are unconfirmed, and may be delivered again", len(w.held), w.config.Topic).
+		withDefinite(false)
 }
 
 func (w *worker) forget(l *lease) {
@@ -233,7 +241,7 @@ func (w *worker) accept(response *pb.ReceiveResponse) {
 
 // dispatch starts the handlers and the Receive calls for which there is room.
 func (w *worker) dispatch() {
-	if w.ctx.Err() != nil {
+	if w.ctx.Err() != nil || w.client.ctx.Err() != nil {
 		return
 	}
 	for len(w.waiting) > 0 && w.slots.free() > 0 && w.waiting[0].after <= w.settler.answered {
