@@ -83,6 +83,7 @@ async def test_a_recall_hands_a_partition_to_a_python_member_without_a_gap_or_a_
         assert not await consumer.read(1, timeout_ms=2_000)
         found += await drain(subscription)
         theirs = [(record.partition, record.offset) for record in await consumer.read(10, timeout_ms=1_000)]
+        await consumer.commit()
     assert theirs and sorted(found + theirs) == span(0, 5, (0, 1))
     await scene.write(1, (0, 1))
     assert (await drain(subscription), subscription.error) == (span(5, 6, (0, 1)), None)
