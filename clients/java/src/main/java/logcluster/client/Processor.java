@@ -228,7 +228,12 @@ final class Processor<T> {
     }
     while (!isHalted() && hasFreeSlot()) {
       while (runnable.isEmpty() && stopping == null && !deliveries.ready.isEmpty()) {
-        admit(new Task(deliveries.ready.remove()));
+        try {
+          admit(new Task(deliveries.ready.remove()));
+        } catch (LogClusterException damaged) {
+          fail(damaged);
+          return null;
+        }
       }
       var task = runnable.poll();
       if (task == null) {

@@ -228,6 +228,15 @@ class ProcessTest extends FakeStream {
   }
 
   @Test
+  void aDamagedRecordEndsProcessingAndStillLetsItClose() throws Exception {
+    process(o -> {});
+    // The key claims 8 bytes, and has none.
+    deliver(List.of(batch(0, "", bytes("")).toBuilder().setData(bytes("\10\0\0\0\20")).build()));
+    assertTrue(errorOf(processing).getMessage().contains("damaged"));
+    background(subscription::close).get();
+  }
+
+  @Test
   void aHandlerMayCloseItsSubscription() throws Exception {
     stream.halfClosed.thenRun(() -> stream.end(Status.OK));
     deliver("ab");
