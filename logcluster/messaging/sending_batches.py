@@ -247,7 +247,7 @@ def _screen(entry: _Entry, topic: TopicImage) -> None:
     if (error := _contradiction(entry, encoded)) is not None:
         entry.refuse(error)
     # Only the leader knows whether an earlier attempt has stored the records.
-    # ablation messaging-retried-batch-stays: is_outdated
+    # ablation retried-batch-stays: is_outdated
     elif is_outdated and not sent.is_retry:
         entry.is_returned = True
     elif sent.partition >= len(topic.partitions):

@@ -118,7 +118,6 @@ KNOWN_SEEDS: Final[Mapping[str, KnownSeed]] = {
     "messaging-producer-in-token": KnownSeed(1, duration_ms=4_000),
     "messaging-epoch-after-giving-up": KnownSeed(3, duration_ms=4_000),
     "messaging-lane-epoch-after-giving-up": KnownSeed(1, duration_ms=4_000),
-    "messaging-retried-batch-stays": KnownSeed(1, duration_ms=4_000),
     "messaging-commit-acknowledged": KnownSeed(11, duration_ms=4_000),
     "messaging-resume-after-acknowledged": KnownSeed(72, duration_ms=4_000),
     "messaging-retry-finds-commit": KnownSeed(21, duration_ms=4_000),

@@ -32,13 +32,6 @@ ABLATIONS: Final = (
         expected=frozenset({"lost-write", "unseen", "offset-reassigned", "inconsistent-offsets", "messaging-refused"}),
     ),
     _ablation(
-        name="messaging-retried-batch-stays",
-        safeguard="only its leader declares a retried batch misrouted",
-        promise="P4",
-        source="a response that is lost while partitions are added",
-        expected=frozenset({"duplicate"}),
-    ),
-    _ablation(
         name="messaging-commit-acknowledged",
         safeguard="a subscription commits what its client has acknowledged, not what it has sent",
         promise="P6",

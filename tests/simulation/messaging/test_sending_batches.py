@@ -136,6 +136,7 @@ async def test_a_producer_continues_in_a_recreated_topic_with_another_id(teams, 
     assert (await send(via[0], token, batch(b"new", after=retried))).base_offset == 9
 
 
+@pytest.mark.fails_without("retried-batch-stays")
 @with_topic(2)
 async def test_only_a_batch_that_no_attempt_has_stored_is_misrouted(teams, via):
     token = await open_token(via[0])

@@ -24,10 +24,6 @@ def test_a_lane_needs_a_new_epoch_after_an_abandoned_batch() -> None:
     proves("messaging-lane-epoch-after-giving-up")
 
 
-def test_a_retried_batch_must_not_move_to_an_added_partition() -> None:
-    proves("messaging-retried-batch-stays")
-
-
 def test_a_commit_of_sent_records_skips_them() -> None:
     proves("messaging-commit-acknowledged")
 
