@@ -203,7 +203,7 @@ async def test_lost_responses_neither_repeat_nor_reorder_records(scene):
     stored = await scene.stored()
     assert len(stored) == len(records)
     for record in stored:
-        assert results[int(record.value)] == {"partition": record.partition, "offset": record.offset}
+        assert results[int(record.value)] == {"partition": record.partition, "offset": record.offset, "duplicate": False}
     for key in numbers(7):
         assert [each.value for each in stored if each.key == key] == [
             each["value"] for each in records if each["key"] == key
@@ -241,7 +241,7 @@ async def test_cancelling_one_send_does_not_affect_the_others(scene):
     await cancelled.response
     await scene.balancer.cut()
     scene.balancer.is_down = False
-    assert await other.result() == [{"partition": 0, "offset": 2}]
+    assert await other.result() == [{"partition": 0, "offset": 2, "duplicate": False}]
     assert await scene.values() == numbers(3)
 
 
