@@ -32,9 +32,9 @@ const (
 	BatchOutcome_BATCH_OUTCOME_PENDING BatchOutcome = 2
 	// Final. `error` applies to every record.
 	BatchOutcome_BATCH_OUTCOME_FAILED BatchOutcome = 3
-	// Final, and no attempt has stored the records, because the partition count has changed. Wait for
-	// the final results of all other batches. Then assign all unsent records again, in their order,
-	// with the response's layout. Never change the partition count at another time.
+	// Final, and no attempt has stored the records, because the layout or the lane's token is outdated.
+	// Wait for the final results of all other batches. Then assign all unsent records again, in their
+	// order, with the response's layout. Never change the partition count at another time.
 	BatchOutcome_BATCH_OUTCOME_MISROUTED BatchOutcome = 4
 )
 
@@ -652,7 +652,7 @@ type OutgoingBatch struct {
 	// it identifies the batch, so never use the pair for different records.
 	LaneToken []byte `protobuf:"bytes,2,opt,name=lane_token,json=laneToken,proto3" json:"lane_token,omitempty"`
 	// How many batches the client has given up on since it received `lane_token`. They then cannot be
-	// appended after this one.
+	// appended after this one, unless they or this one are delayed or have message IDs.
 	AbandonedCount int32 `protobuf:"varint,3,opt,name=abandoned_count,json=abandonedCount,proto3" json:"abandoned_count,omitempty"`
 	// Must be set if this batch has been sent before.
 	IsRetry bool `protobuf:"varint,4,opt,name=is_retry,json=isRetry,proto3" json:"is_retry,omitempty"`

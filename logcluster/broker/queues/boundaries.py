@@ -23,7 +23,8 @@ class Boundaries:
         """Count the leading partitions of this list that are known to be finished. Cancellation: atomic."""
         environment = self._queues.environment
         topic, count = environment.image().topics.get(topic_id), 0
-        boundary = topic and next((one for one in topic.boundaries if len(one.positions) == former_count), None)
+        boundaries = [] if topic is None else topic.boundaries
+        boundary = next((one for one in boundaries if len(one.positions) == former_count), None)
         if boundary is None:
             return 0
         deadline_ms = environment.clock.monotonic_ms() + ASK_TIMEOUT_MS // 2

@@ -38,9 +38,9 @@ class _BatchOutcomeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_BatchOut
     BATCH_OUTCOME_FAILED: _BatchOutcome.ValueType  # 3
     """Final. `error` applies to every record."""
     BATCH_OUTCOME_MISROUTED: _BatchOutcome.ValueType  # 4
-    """Final, and no attempt has stored the records, because the partition count has changed. Wait for
-    the final results of all other batches. Then assign all unsent records again, in their order,
-    with the response's layout. Never change the partition count at another time.
+    """Final, and no attempt has stored the records, because the layout or the lane's token is outdated.
+    Wait for the final results of all other batches. Then assign all unsent records again, in their
+    order, with the response's layout. Never change the partition count at another time.
     """
 
 class BatchOutcome(_BatchOutcome, metaclass=_BatchOutcomeEnumTypeWrapper): ...
@@ -55,9 +55,9 @@ batches, which it would delay. `error` says what it waits for.
 BATCH_OUTCOME_FAILED: BatchOutcome.ValueType  # 3
 """Final. `error` applies to every record."""
 BATCH_OUTCOME_MISROUTED: BatchOutcome.ValueType  # 4
-"""Final, and no attempt has stored the records, because the partition count has changed. Wait for
-the final results of all other batches. Then assign all unsent records again, in their order,
-with the response's layout. Never change the partition count at another time.
+"""Final, and no attempt has stored the records, because the layout or the lane's token is outdated.
+Wait for the final results of all other batches. Then assign all unsent records again, in their
+order, with the response's layout. Never change the partition count at another time.
 """
 Global___BatchOutcome: _TypeAlias = BatchOutcome  # noqa: Y015
 
@@ -371,7 +371,7 @@ class OutgoingBatch(_message.Message):
     """
     abandoned_count: _builtins.int
     """How many batches the client has given up on since it received `lane_token`. They then cannot be
-    appended after this one.
+    appended after this one, unless they or this one are delayed or have message IDs.
     """
     is_retry: _builtins.bool
     """Must be set if this batch has been sent before."""
