@@ -4,7 +4,9 @@ import { ignore } from "./async.js";
 import { Barrier, type Cohort } from "./collections.js";
 import type { LogClusterError } from "./errors.js";
 
-const currentHandler = new AsyncLocalStorage<Input>();
+/** Sockets and timers keep the context of the handler that has created them, so it is emptied afterwards. */
+type HandlerContext = { input: Input | undefined };
+const currentHandler = new AsyncLocalStorage<HandlerContext>();
 
 /** One send, as far as acknowledgements are concerned. */
 export interface Tracked {
@@ -21,8 +23,7 @@ type Failure = { send?: Tracked; number: number; next?: Failure };
 
 /** The input of the handler that is calling, unless that has been acknowledged. */
 export function callingHandler(): Input | undefined {
-  const input = currentHandler.getStore();
-  return input?.ownsSends ? input : undefined;
+  return currentHandler.getStore()?.input;
 }
 
 /** The sends of one client. Those that no handler owns are numbered, and count for all open inputs. */
@@ -54,7 +55,8 @@ export class Input {
   readonly #outputs: Outputs;
   readonly #firstNumber: number;
   readonly #earlierFailure: Failure;
-  #handler: "none" | "running" | "returned" = "none";
+  #context: HandlerContext | undefined;
+  #isRunning = false;
 
   constructor(outputs: Outputs, now: number) {
     this.openedAt = now;
@@ -63,12 +65,8 @@ export class Input {
     this.#earlierFailure = outputs.lastFailure;
   }
 
-  get ownsSends(): boolean {
-    return this.#handler !== "none";
-  }
-
   get isRunning(): boolean {
-    return this.#handler === "running";
+    return this.#isRunning;
   }
 
   /** Whether an acknowledgement has nothing to wait for or to check. */
@@ -77,18 +75,20 @@ export class Input {
   }
 
   run<R>(handler: () => R): R {
-    this.#handler = "running";
-    return currentHandler.run(this, handler);
+    this.#isRunning = true;
+    return currentHandler.run((this.#context = { input: this }), handler);
   }
 
   /** The handler has succeeded. Until the acknowledgement, it owns the sends that its callbacks start. */
   returned(): void {
-    this.#handler = this.sends?.pending ? "returned" : "none";
+    this.#isRunning = false;
+    if (!this.sends?.pending) this.disown();
   }
 
-  /** Timers that the handler has started keep its context, but their sends are no longer its own. */
+  /** Later sends in the handler's context are no longer its own. */
   disown(): void {
-    this.#handler = "none";
+    this.#isRunning = false;
+    if (this.#context) this.#context.input = undefined;
   }
 
   noteFailure(send: Tracked): void {

@@ -109,7 +109,7 @@ describe("a connection", SUITE, () => {
     const running = [client.work("t", string, GROUP, hang), (await client.subscribe("t", string, GROUP)).process(hang)];
     const ended = Promise.allSettled(running);
     await eventually(() => signals.length === 2 && broker.send.calls.length === 1);
-    const message = /1 records for u; 1 running handlers and the last commit of g|1 jobs of g/;
+    const message = /1 records for u; 1 jobs of g; 1 running handlers and the last commit of g/;
     await assert.rejects(client.close({ timeoutMs: 10 }), { name: "RequestTimedOut", message });
     await assert.rejects(sending, { name: "ShuttingDown", definite: false });
     await ended;
