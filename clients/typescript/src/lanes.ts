@@ -11,6 +11,8 @@ export const SEND_BYTES = 192;
 /** The limits of a batch whose records are delayed or have message IDs. */
 const SPECIAL_RECORDS_MAX = 1_000;
 const SPECIAL_HEADERS_MAX = 16_000;
+/** The broker can hold a call for seconds before it says that a partition is unavailable. */
+const STALLED_MS = 500;
 
 export type Unsent = { send: Send; record: Draft };
 
@@ -233,7 +235,11 @@ export class Lanes {
   #nextAvailablePartition(): number {
     const { partitionCount, offlinePartitions } = this.#layout;
     const avoided = new Set(offlinePartitions);
-    for (const lane of this.active) if (lane.batches.first!.obstacle) avoided.add(lane.partition);
+    const stalledBefore = performance.now() - STALLED_MS;
+    for (const { partition, batches } of this.active) {
+      const { obstacle, sealedAt = Infinity, state } = batches.first!;
+      if (obstacle || (state === "flying" && sealedAt < stalledBefore)) avoided.add(partition);
+    }
     let partition;
     do partition = this.#keylessTurn++ % partitionCount;
     while (avoided.has(partition) && avoided.size < partitionCount);

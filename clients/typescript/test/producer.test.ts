@@ -1,9 +1,10 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { BatchOutcome, type OutgoingBatch } from "../build/logcluster/v1/messaging.js";
 import { bytes, nullable, string } from "../src/index.js";
 import { PARTITIONERS } from "../src/partitioners.js";
-import { FakeBroker, recordsOf, SUITE, valuesOf } from "./fake-broker.js";
+import { FakeBroker, gate, recordsOf, SUITE, valuesOf } from "./fake-broker.js";
 
 const PENDING = { outcome: BatchOutcome.BATCH_OUTCOME_PENDING, error: { name: "LeaderNotAvailable" } };
 
@@ -37,6 +38,22 @@ describe("encoded batches", SUITE, () => {
     isOffline = false;
     await Promise.all(stuck);
     for (const { batches } of broker.send.calls) assert.equal(new Set(batches.map(({ isRetry }) => isRetry)).size, 1);
+  });
+
+  it("without a key avoid a partition whose call has not returned for long", async () => {
+    await using broker = await FakeBroker.start();
+    broker.layout.partitionCount = 2;
+    broker.layout.maxRequestBytes = 1;
+    const { usual } = broker.send;
+    const answered = gate();
+    broker.send.replies.push((request) => answered.opened.then(() => usual(request)));
+    const producer = broker.client.producer("t", string);
+    producer.send("stalled", { partition: 0 });
+    await broker.until(() => broker.send.calls.length > 0);
+    await sleep(600);
+    const sends = [producer.send("a"), producer.send("b")];
+    answered.open();
+    for (const send of sends) assert.equal((await send).partition, 1);
   });
 
   it("time out as indefinite only if they were sent", async () => {
