@@ -33,7 +33,7 @@ class LeaseSettlements:
         obstacles = [self._obstacle_to_accepting(*delivery) for delivery in deliveries]
         free = [delivery for delivery, obstacle in zip(deliveries, obstacles, strict=True) if obstacle is None]
         outcomes = iter(self._leases.delete(free, "if-free") if free else ())
-        return [obstacle or next(outcomes) for obstacle in obstacles]
+        return [next(outcomes) if obstacle is None else obstacle for obstacle in obstacles]
 
     def _obstacle_to_accepting(self, offset: int, delivery_count: int) -> LeaseOutcome | None:
         history = self._history(offset)
