@@ -44,7 +44,7 @@ UNPACKED_RECORDS_MAX: Final = 1_000
 LEADER_PATIENCE_MS: Final = 500
 """See `Appender.append`."""
 LINGER_MS: Final = LEADER_PATIENCE_MS + 100
-"""How long a final result waits for the next one, in addition to the time that it has taken itself."""
+"""How long new batches are waited for. A final result waits this long, plus its own time, for the next one."""
 _UNPACKED_AT_ONCE_MAX: Final = 32
 _BATCH_COST: Final = 20
 
@@ -103,7 +103,8 @@ class BatchSending:
             if topic.topic_id not in image.topics and not entry.is_final:
                 entry.batch.is_in_doubt = True
                 entry.refuse(errors.UnknownTopicId(f"topic {topic.name!r} was deleted during the call"))
-        if not any(entry.is_final for entry in entries):
+        # Only retries have waited long enough to tell a failover from a fault of this broker.
+        if all(entry.sent.is_retry and not entry.is_final for entry in entries):
             for cause in map(_obstacle, entries):
                 if is_better_elsewhere(backend, cause):
                     raise unfinished(backend, cause)
@@ -195,13 +196,15 @@ class BatchSending:
         self, topic: TopicImage, entries: Sequence[_Entry], progress: Signal, deadline_ms: int
     ) -> None:
         clock, waiting = self._backend.clock, entries
-        began_ms, until_ms = clock.monotonic_ms(), deadline_ms
+        # A client has one call for the new batches of all partitions, so only a call of retries may be held.
+        began_ms, has_new = clock.monotonic_ms(), not all(entry.sent.is_retry for entry in entries)
+        until_ms = min(deadline_ms, began_ms + LINGER_MS) if has_new else deadline_ms
         while True:
             now_ms, count = clock.monotonic_ms(), len(waiting)
             waiting = [entry for entry in waiting if not entry.is_final]
             if len(waiting) < count:
                 until_ms = min(deadline_ms, now_ms + LINGER_MS + (now_ms - began_ms))
-            is_stalled = len(waiting) < len(entries) and all(entry.batch.error for entry in waiting)
+            is_stalled = (has_new or len(waiting) < len(entries)) and all(entry.batch.error for entry in waiting)
             if not waiting or is_stalled or now_ms >= until_ms or topic.topic_id not in self._backend.image().topics:
                 return
             await progress.wait(until_ms - now_ms)

@@ -295,13 +295,42 @@ async def test_a_call_for_an_offline_partition_waits_for_it_or_the_deadline(team
     assert (await send(client, token, offline, timeout_ms=30_000)).base_offset == 0
 
 
+@pytest.mark.parametrize("fault", ["offline", "crashed", "hanging"])
+@pytest.mark.parametrize("kind", [{}, {"has_message_ids": True}], ids=["plain", "message IDs"])
+def test_only_a_retry_waits_for_a_partition_in_trouble(fault, kind, tmp_path):
+    @with_topic()
+    async def play(teams, via):
+        await teams.root.admin.delete_topic("t")
+        entry = (await teams.root.admin.describe_cluster()).controller_id
+        client, lost, world = via[entry], (entry + 1) % 3, teams.world
+        await teams.root.admin.create_topic("t", assignments=[[lost]])
+        token, process = await open_token(client), teams.nodes[lost].process
+        sent = batch(identified(b"id"), after=await send(client, token, batch(b"first")), **kind)
+        (process.kill if fault == "crashed" else process.pause)()
+        if fault == "offline":
+            await teams.wait(lambda: leader_of(teams, entry) is None)
+        began_ms = world.now_ms
+        assert (await send(client, token, sent)).outcome == PENDING
+        is_obstacle_known = fault != "hanging" and not kind
+        assert world.now_ms - began_ms < (100 if is_obstacle_known else LINGER_MS + 100)
+        await teams.wait(lambda: leader_of(teams, entry) is None)
+        sent.is_retry, began_ms = True, world.now_ms
+        assert (await send(client, token, sent)).outcome == PENDING
+        assert world.now_ms - began_ms > 4_000
+        if fault != "crashed":
+            process.resume()
+
+    play(tmp_path)
+
+
 @with_topic()
 async def test_a_broker_that_cannot_reach_the_leader_sends_the_client_elsewhere(teams, via):
     leader = leader_of(teams)
     token, entry = await open_token(via[0]), (leader + 1) % 3
     teams.world.cut(teams.nodes[entry].process.name, teams.nodes[leader].process.name)
+    assert (await send(via[entry], token, batch(b"a"))).outcome == PENDING
     with pytest.raises(errors.Disconnected, match="not confirmed yet"):
-        await send(via[entry], token, batch(b"a"), timeout_ms=1_000)
+        await send(via[entry], token, batch(b"a", is_retry=True), timeout_ms=1_000)
     teams.world.heal_all()
 
 
