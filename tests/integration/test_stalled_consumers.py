@@ -16,6 +16,7 @@ def test_a_full_group_is_an_immediate_error_and_the_consumer_joins_when_there_is
         second = scene.consumer()
         async with scene.consumer() as first:
             await first.read(1)
+            await first.commit()
             await second.__aenter__()
             with pytest.raises(GroupMaxSizeReached) as caught:
                 await second.read(1, timeout_ms=500)
