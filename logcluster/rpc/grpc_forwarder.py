@@ -26,6 +26,8 @@ LOOPBACK: Final = "127.0.0.1"
 PART_SIZE_BYTES: Final = 256 * 1024
 CLOSE_TIMEOUT_S: Final = 5.0
 """For what is still to be sent; a peer that takes nothing must not keep the socket open for ever."""
+CALL_OVERHEAD_BYTES: Final = 1_024
+"""For the frames and the metadata of a request."""
 IDENTIFY_PAUSE_MS: Final = 20
 """Time for the server to see and identify the calls of a connection that has used up its allowance."""
 
@@ -66,6 +68,10 @@ class Link:
         self._call_count -= 1
         if not self._call_count:
             self._backlog.when_empty(self._renew)
+
+    def answered(self, request_bytes: int) -> None:
+        """Stop counting a request at once. `_renew` may never find a pause between the calls of a busy server."""
+        self.hold(max(0, self._size_bytes - request_bytes - CALL_OVERHEAD_BYTES))
 
     def _renew(self) -> None:
         """The server holds nothing of a connection that has no call, neither an open nor a pending one."""

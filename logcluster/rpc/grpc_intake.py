@@ -112,7 +112,7 @@ class GrpcIntake:
 
         async def run(_requests: Any, context: Any) -> Any:
             try:
-                request, lease = await self._read(method, context, first_size_bytes)
+                request, size_bytes, lease = await self._read(method, context, first_size_bytes)
             except LogClusterError as error:
                 return await context.abort(*status_from_error(error))
             try:
@@ -122,11 +122,13 @@ class GrpcIntake:
             finally:
                 if lease is not None:
                     lease.release()
+                if (link := self._links.link_of(context)) is not None and not link.is_authenticated:
+                    link.answered(size_bytes)
 
         return run
 
-    async def _read(self, method: str, context: Any, first_size_bytes: int) -> tuple[Any, Lease | None]:
-        """The only request of a call, and its lease if it is large.
+    async def _read(self, method: str, context: Any, first_size_bytes: int) -> tuple[Any, int, Lease | None]:
+        """The only request of a call, its size, and its lease if it is large.
 
         Raises:
             Overloaded: it did not arrive in time while others waited for memory.
@@ -161,16 +163,17 @@ class GrpcIntake:
             self._budget.evictions_total += 1
             timer.reschedule(0)
 
-    def _account(self, key: tuple[str, str], caller: Caller, read: Any) -> tuple[Any, Lease | None]:
+    def _account(self, key: tuple[str, str], caller: Caller, read: Any) -> tuple[Any, int, Lease | None]:
         if read is grpc.aio.EOF:
             raise InvalidRequest("the call contains no request message")
         size_bytes, request = read
         if size_bytes < COUNTED_SIZE_BYTES_MIN and key[1] not in BULK_METHODS:
-            return request, None
+            return request, size_bytes, None
         self._sizes[key] = max(size_bytes, self._sizes.pop(key, 0))
         if len(self._sizes) > SIZES_REMEMBERED_MAX:
             self._sizes.popitem(last=False)
-        return request, self._budget.charge(caller, size_bytes) if size_bytes >= COUNTED_SIZE_BYTES_MIN else None
+        lease = self._budget.charge(caller, size_bytes) if size_bytes >= COUNTED_SIZE_BYTES_MIN else None
+        return request, size_bytes, lease
 
 
 def _with_size(deserialize: Callable[[bytes], Any] | None) -> Callable[[bytes], tuple[int, Any]]:

@@ -115,7 +115,8 @@ async def test_a_large_request_is_refused_before_authentication_and_the_connecti
     assert (await stub.Unary(EchoRequest(payload=b"small"), timeout=30)).payload == b"small"
 
 
-async def test_small_requests_before_authentication_do_not_add_up(world):
+async def test_small_requests_before_authentication_do_not_add_up(world, monkeypatch):
+    monkeypatch.setattr("logcluster.rpc.grpc_backlog.QUIET_CHECKS", 10**9)  # as on a server that is always busy
     world.has_users = True
     stub = world.stub(world.endpoint)
     for _ in range(12):
