@@ -203,7 +203,11 @@ async def test_lost_responses_neither_repeat_nor_reorder_records(scene):
     stored = await scene.stored()
     assert len(stored) == len(records)
     for record in stored:
-        assert results[int(record.value)] == {"partition": record.partition, "offset": record.offset, "duplicate": False}
+        assert results[int(record.value)] == {
+            "partition": record.partition,
+            "offset": record.offset,
+            "duplicate": False,
+        }
     for key in numbers(7):
         assert [each.value for each in stored if each.key == key] == [
             each["value"] for each in records if each["key"] == key
