@@ -205,7 +205,6 @@ async def test_a_hung_task_is_cancelled_and_retried_before_the_rest_of_its_key(s
     processing = await (await scene.member()).open("process", concurrency=2, retry=True, time_limit_ms=1_000)
     hung = (await start_tasks(processing, 1))[b"a1"]
     await eventually(partial(hung.ask, "lost"), True)
-    await hung.ask("finish")
     for value in (b"a1", b"a2"):
         await (await start_tasks(processing, 1))[value].ask("finish")
     await eventually(scene.committed, 2)

@@ -44,14 +44,24 @@ final class Processor<T> {
     /** Whether its handler has failed, and it keeps its slot only until the rule has decided. */
     boolean isJudged;
 
-    /** How many threads must still finish with it: the handler's, and one that times it out. */
-    int users;
-
     Task(Delivery<T> delivery) {
       this.delivery = delivery;
       message = delivery.message;
       var record = message.record();
       key = record.hasKey() ? new Key(delivery.partition, record.getKey()) : null;
+    }
+  }
+
+  /** One call of the handler. After a time limit, its task can have a later one. */
+  private final class Attempt {
+    final Task task;
+    final Invocation invocation;
+    final Subscription.Handler<T> handler;
+
+    Attempt(Task task, Subscription.Handler<T> handler) {
+      this.task = task;
+      invocation = task.invocation;
+      this.handler = handler;
     }
   }
 
@@ -66,8 +76,8 @@ final class Processor<T> {
   private final Queue<Task> retries = new PriorityQueue<>(comparing(task -> task.due));
   private final Set<Task> running = new LinkedHashSet<>();
 
-  /** Handlers that were cancelled for good. They keep their keys until they return. */
-  private final Set<Task> abandoned = new HashSet<>();
+  /** Handlers that were cancelled for good and have not returned. Their results are ignored. */
+  private final Set<Invocation> abandoned = new HashSet<>();
 
   private Subscription.Handler<T> handler;
   private ProcessOptions<T> options;
@@ -135,7 +145,7 @@ final class Processor<T> {
     stopping = Deadline.after(0, MILLISECONDS);
     for (var task : running) {
       task.invocation.cancel();
-      abandoned.add(task);
+      abandoned.add(task.invocation);
       if (feed.withdraw(task.delivery)) {
         deliveries.drop(task.delivery);
       }
@@ -182,8 +192,7 @@ final class Processor<T> {
         return;
       } else if (!task.isJudged) {
         each.remove();
-        abandoned.add(task);
-        task.users++;
+        abandoned.add(task.invocation);
         overdue.add(task);
       }
     }
@@ -206,17 +215,16 @@ final class Processor<T> {
   }
 
   private void dispatch() {
-    for (var task = startNext(); task != null; task = startNext()) {
-      var first = task;
-      var current = handler;
-      Threads.HANDLERS.execute(() -> work(first, current));
+    for (var attempt = startNext(); attempt != null; attempt = startNext()) {
+      var first = attempt;
+      Threads.HANDLERS.execute(() -> work(first));
     }
     if (isActive()) {
       feed.setHungry(!isHalted() && stopping == null && hasFreeSlot());
     }
   }
 
-  private Task startNext() {
+  private Attempt startNext() {
     forgetDropped();
     while (!retries.isEmpty() && (isDraining() || retries.element().due.isExpired())) {
       var task = retries.remove();
@@ -244,10 +252,9 @@ final class Processor<T> {
       }
       feed.handOut(task.delivery);
       task.invocation = new Invocation(task.delivery.window);
-      task.users = 1;
       task.isJudged = false;
       running.add(task);
-      return task;
+      return new Attempt(task, handler);
     }
     return null;
   }
@@ -277,23 +284,21 @@ final class Processor<T> {
   }
 
   /** Keeps its thread for as long as records are runnable. */
-  private void work(Task first, Subscription.Handler<T> firstHandler) {
-    var current = firstHandler;
-    for (var task = first; task != null; ) {
-      var thrown = invoke(task, current);
-      boolean counts;
+  private void work(Attempt first) {
+    for (var attempt = first; attempt != null; ) {
+      var task = attempt.task;
+      var thrown = invoke(attempt);
       synchronized (feed) {
-        counts = !abandoned.remove(task);
+        boolean counts = !abandoned.remove(attempt.invocation);
         if (counts && thrown == null) {
           running.remove(task);
           feed.finish(task.delivery);
+          release(task);
         } else if (counts) {
           task.isJudged = true;
         }
         if (!counts || thrown == null) {
-          release(task);
-          task = takeOver();
-          current = handler;
+          attempt = takeOver();
           continue;
         }
       }
@@ -302,7 +307,7 @@ final class Processor<T> {
     }
   }
 
-  private Task takeOver() {
+  private Attempt takeOver() {
     var next = startNext();
     dispatch();
     if (next == null && (isHalted() || stopping != null || !retries.isEmpty())) {
@@ -311,19 +316,19 @@ final class Processor<T> {
     return next;
   }
 
-  private Throwable invoke(Task task, Subscription.Handler<T> current) {
-    task.invocation.enter(owner);
+  private Throwable invoke(Attempt attempt) {
+    attempt.invocation.enter(owner);
     try {
-      var trace = task.message.enterTrace();
+      var trace = attempt.task.message.enterTrace();
       try (trace) {
-        current.handle(task.message);
+        attempt.handler.handle(attempt.task.message);
       }
       Threads.checkInterrupt(); // An interrupted handler may have returned early.
       return null;
     } catch (Throwable thrown) {
       return Job.unwrap(thrown);
     } finally {
-      task.invocation.leave();
+      attempt.invocation.leave();
     }
   }
 
@@ -368,12 +373,9 @@ final class Processor<T> {
     }
   }
 
-  /** Passes the key on, unless the record is to be retried or its handler is still running. */
+  /** Passes the key on, unless the record is to be retried. */
   private void release(Task task) {
     forgetDropped();
-    if (--task.users > 0) {
-      return;
-    }
     switch (task.delivery.state) {
       case WAITING -> retries.add(task);
       case DROPPED -> giveUp(task);

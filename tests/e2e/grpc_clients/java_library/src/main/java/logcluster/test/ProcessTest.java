@@ -129,18 +129,20 @@ class ProcessTest extends FakeStream {
   }
 
   @Test
-  void aHungHandlerLosesItsSlotButKeepsItsKey() throws Exception {
+  void aHungHandlerLosesItsSlotAndKeyAndItsResultIsIgnored() throws Exception {
     var errors = new LinkedBlockingQueue<Throwable>();
     process(o -> o.timeLimit(Duration.ofSeconds(1)).retry((m, error, n) -> errors.add(error)));
-    deliver("aab");
+    deliver("aa");
     assertStarts(0L);
-    assertStarts(2L);
-    finish(2);
+    var hung = gates.get(0L);
     assertEquals("TimeLimitExceeded", ((LogClusterException) errors.take()).name());
-    assertNoneStarts();
-    finish(0);
     assertStarts(0L);
+    hung.complete(null);
+    assertNoneStarts();
     assertEquals(List.of(), acknowledged(stream.later));
+    finish(0);
+    assertStarts(1L);
+    awaitAcknowledgement(0);
   }
 
   @Test
