@@ -402,7 +402,7 @@ class Producer(Generic[Value, Key]):
             pairs = header_pairs(headers) if headers else ()
             is_free = key is None and partition is None
             queue = route.sticky_queue if is_free else route.queue_of(key, partition)  # type: ignore[arg-type]
-            if queue is None or (is_free and queue.open_batch is None):
+            if queue is None or (is_free and (queue.open_batch is None or queue.is_avoided)):
                 queue = route.rotate()
             batch = queue.open_batch
             index = 0

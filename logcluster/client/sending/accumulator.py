@@ -208,6 +208,7 @@ class PartitionQueue:
         "_options",
         "_size_bytes_max",
         "in_flight",
+        "is_avoided",
         "is_moving",
         "next_sequence",
         "open_batch",
@@ -236,6 +237,8 @@ class PartitionQueue:
         """By which the keys of its records were mapped; 0 once the application has named this partition for a key."""
         self.is_moving = False
         """Partitions were added, so only batches that may be written already are sent."""
+        self.is_avoided = False
+        """It has met an obstacle since it was chosen for records without a key, which should now go elsewhere."""
         self.open_batch: Batch | None = None
         """Takes records; the last one of `pending`."""
         self.pending: deque[Batch] = deque()
@@ -262,6 +265,12 @@ class PartitionQueue:
     @property
     def is_idle(self) -> bool:
         return not (self.pending or self.in_flight or self.retries)
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether a new record would wait behind a batch that has met an obstacle."""
+        oldest = self.retries or self.in_flight or self.pending
+        return bool(oldest) and oldest[0].last_error is not None
 
     @property
     def is_settled(self) -> bool:
@@ -402,6 +411,7 @@ class PartitionQueue:
 
     def hold(self, error: LogClusterError) -> None:
         """Nothing can be sent for the time being; what is given up meanwhile is told this reason."""
+        self.is_avoided = True
         for batch in reversed(self.pending):
             if batch.last_error is not None:
                 break
@@ -421,7 +431,7 @@ class PartitionQueue:
         self.in_flight.remove(batch)
         if not error.definite and batch.unknown_error is None:
             batch.unknown_error = error
-        batch.last_error = error
+        batch.last_error, self.is_avoided = error, True
         batch.not_before_ms = now_ms + backoff_ms
         if self.retired_for is not None:
             self._give_up(batch, self.retired_for)

@@ -64,6 +64,8 @@ def append_each(
     named_queue = route.sticky_queue if partition is None else queues[partition]
     if partition is not None:  # the chunk may have keys
         queues[partition].partition_count = 0
+    elif named_queue is not None and named_queue.is_avoided:
+        named_queue = None
     room_bytes = accumulator.options.buffer_size_bytes - accumulator.buffered_size_bytes
     used_bytes = 0
     position = begin

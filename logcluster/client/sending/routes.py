@@ -81,13 +81,16 @@ class Route:
         self._metadata = metadata
 
     def rotate(self) -> PartitionQueue:
-        """Choose another partition for records without a key."""
+        """Choose another partition for records without a key: if possible, one that has a leader and is not failing."""
         led = self._metadata.cache.led_partitions(self.topic)
         if led and led[-1] >= self.partition_count:  # the route has not followed the metadata yet
             led = [partition for partition in led if partition < self.partition_count]
-        partition = self.sticky.rotate(led or range(self.partition_count))
-        self.sticky_queue = self.queues[partition]
-        return self.sticky_queue
+        queues = self.queues
+        queue = queues[self.sticky.rotate(led or range(self.partition_count))]
+        if queue.is_failing and (healthy := [one for one in led if one not in queues or not queues[one].is_failing]):
+            queue = queues[self.sticky.rotate(healthy)]
+        self.sticky_queue, queue.is_avoided = queue, False
+        return queue
 
     def queue_of(self, key: bytes | None, partition: int | None) -> PartitionQueue:
         """The queue of the partition that was named, or that the key decides.

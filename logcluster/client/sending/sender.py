@@ -218,6 +218,7 @@ class Sender:
                 continue
             leader = self._metadata.cache.leader(queue.topic, queue.partition, topic_id=queue.topic_id)
             if leader is None or leader.broker_id is None:
+                queue.is_avoided = True
                 if leader is None:
                     is_refresh_needed = True
                 else:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from support.client.fake_cluster import FakeCluster, ModelPartition, lost, not_sent
+from support.client.virtual_time import in_virtual_time
 
 from logcluster.client.futures import RecordFuture
 from logcluster.client.producer import Producer
@@ -715,3 +716,24 @@ async def test_a_record_that_somebody_waited_for_before_it_had_a_partition_is_no
                 producer.send_nowait("t", b"nobody waits for this one")
                 with pytest.raises(errors.InvalidRecord):
                     await waiting
+
+
+@pytest.mark.parametrize("fault", ["no leader", "unreachable leader"])
+@pytest.mark.parametrize("is_bulk", [False, True])
+@in_virtual_time
+async def test_records_without_a_key_leave_a_failing_partition(fault, is_bulk) -> None:
+    cluster = FakeCluster(2)
+    cluster.add_topic("t", 2)
+    async with cluster.client() as client, client.producer() as producer:
+        sticky = (await producer.send("t", b"first")).partition
+        cluster.elect("t", sticky, None) if fault == "no leader" else cluster.kill(sticky)
+        for _ in range(2):  # the second one leaves a batch open
+            producer.send_nowait("t", b"stuck", partition=sticky)
+            await asyncio.sleep(1)
+        for _ in range(10):
+            (ack,) = await producer.send_many("t", [b"v"]) if is_bulk else [await producer.send("t", b"v")]
+            assert ack.partition == 1 - sticky
+        cluster.start(sticky)
+        cluster.elect("t", sticky, sticky)
+        await producer.flush()
+        assert {(await producer.send("t", b"v")).partition for _ in range(4)} == {0, 1}
