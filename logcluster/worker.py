@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
 
 from logcluster.client.client import Client
 from logcluster.client.futures import lost_records
+from logcluster.client.handler_limits import TimeLimitExceeded
 from logcluster.client.handler_threads import is_handler_thread
 from logcluster.client.misuse import misuse
 from logcluster.client.producer import Producer
-from logcluster.client.queue.processing import TimeLimitExceeded
 from logcluster.model.errors import InvalidRequest
 from logcluster.runtime.threads import native_lock
 

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from logcluster.client.error_text import add_note, describe_error
+from logcluster.client.handler_limits import handler_limit
 from logcluster.client.handlers import HandlerRunner
 from logcluster.client.misuse import is_misuse
 from logcluster.client.outputs import Outputs, begin_handling
@@ -28,10 +29,6 @@ CANCELLED_MS_MAX: Final = 500
 """A close with a deadline waits this long for the handlers that it has cancelled."""
 DeliveryHandler = Callable[[Delivery[Value, Key]], Awaitable[object]] | Callable[[Any], object]
 """Processes one record: a coroutine function, or a plain function, which runs in a thread."""
-
-
-class TimeLimitExceeded(Exception):
-    """The failure of a job that ran longer than `--time-limit`, or than the time limit of its queue."""
 
 
 class Source(Protocol):
@@ -151,13 +148,8 @@ class Processing:
             await self._source.ended(delivery, outcome)
 
     async def _call_within(self, limit_ms: int, delivery: Delivery) -> None:
-        try:
-            async with time_limit(limit_ms) as limit:
-                await self._handler(delivery)
-        except TimeoutError as error:
-            if not limit.expired():
-                raise
-            raise TimeLimitExceeded(f"the job ran longer than {limit_ms / 1000:g} s") from error.__cause__
+        async with handler_limit(limit_ms):
+            await self._handler(delivery)
 
     async def _handle(self, delivery: Delivery) -> Outcome:
         limit_ms = self._time_limit_ms()
@@ -167,7 +159,7 @@ class Processing:
                 await handler(delivery)
             else:
                 key = delivery._lease, delivery.offset
-                async with time_limit(self._timeout_ms) as self._timeouts[key]:
+                async with handler_limit(self._timeout_ms) as self._timeouts[key]:
                     try:
                         await handler(delivery)
                     finally:

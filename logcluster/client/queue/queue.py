@@ -626,8 +626,8 @@ class Queue(Generic[Value_co, Key_co]):
         of its sends fails unchecked, the delivery fails according to the group's policy, `failed_count` is incremented,
         and processing continues. An outcome that the handler sets itself, such as `nack`, takes precedence.
 
-        A handler that exceeds `processing_timeout_ms` has failed. A coroutine is then cancelled; a thread counts
-        against `concurrency` until it returns.
+        A handler that exceeds `processing_timeout_ms` fails with `TimeLimitExceeded`. A coroutine is then cancelled; a
+        thread counts against `concurrency` until it returns.
 
         Args:
             handler: A function that takes a `Delivery`. A coroutine function runs on the event loop. A plain function

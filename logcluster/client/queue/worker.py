@@ -15,6 +15,7 @@ from typing import Final
 from logcluster.client.connections import call
 from logcluster.client.context import Context
 from logcluster.client.fetching.stalls import Stalls
+from logcluster.client.handler_limits import exceeded
 from logcluster.client.queue.background_renewal import BackgroundRenewal
 from logcluster.client.queue.confirming import Confirming
 from logcluster.client.queue.delivery import RENEW, RETURN, Delivery, Outcome, Owner, failure
@@ -456,7 +457,7 @@ class Worker:
             if self._background_renewal is not None:
                 self._background_renewal.ran_ms, self._background_renewal.renewal_ms = now_ms, renewal_ms
             if limit_ms is not None:
-                self._give_up_overdue(now_ms - limit_ms)
+                self._give_up_overdue(now_ms, limit_ms)
             self._give_back_stuck(now_ms)
             self._renew(now_ms, renewal_ms)
             self.settler.give_up_late()
@@ -473,8 +474,8 @@ class Worker:
     def _ending(self, lease: Lease) -> set[int]:
         return self.settler.ending(lease) | self.confirming.offsets(lease)
 
-    def _give_up_overdue(self, taken_before_ms: int) -> None:
-        for lease, overdue in list(self.leases.overdue(taken_before_ms)):
+    def _give_up_overdue(self, now_ms: int, limit_ms: int) -> None:
+        for lease, overdue in list(self.leases.overdue(now_ms - limit_ms)):
             ending = self._ending(lease)  # settled in time, and not confirmed yet
             offsets = [offset for offset in overdue if offset not in ending]
             if not offsets:
@@ -483,12 +484,11 @@ class Worker:
             logger.warning(
                 "group %s: released records that were not processed within %d ms: %s",
                 self._options.group,
-                self._options.processing_timeout_ms,
+                limit_ms,
                 _names(lease.place, offsets),
             )
-            error = TimeoutError(f"not processed within {self._options.processing_timeout_ms} ms")
             lease.place.forget(lease, offsets)
-            self.settle_by_itself({lease: offsets}, failure(error), is_binding=False)
+            self.settle_by_itself({lease: offsets}, failure(exceeded(limit_ms)), is_binding=False)
 
     def _renew(self, now_ms: int, renewal_ms: int) -> None:
         by_place: dict[Place, dict[Lease, Sequence[int]]] = {}

@@ -516,3 +516,18 @@ def test_a_group_raises_the_handlers_own_exception_whatever_its_text(name):
     with group_member() as (member, _), pytest.raises(type(error)):
         member.process(handle, on_error=decide)
     assert [one is error for one in seen] == [True, True]
+
+
+@in_virtual_time
+@pytest.mark.parametrize("use", ["hangs", "ignores its cancellation", "has no handler"])
+async def test_the_processing_timeout_has_the_error_of_every_time_limit(use):
+    async def handle(_delivery):
+        queue.stop()
+        with contextlib.nullcontext() if use == "hangs" else contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(5)
+
+    cluster = make(partitions=1, records=1)
+    async with cluster.client() as client, client.queue("jobs", group="g", processing_timeout_ms=1_010) as queue:
+        await (handle(await take(queue, 1)) if use == "has no handler" else queue.process(handle))
+    failed = [one for one in sent(cluster) if "TimeLimitExceeded: the job ran longer than 1.01 s" in str(one)]
+    assert (len(failed), failures(cluster)) == (1, 1)

@@ -273,7 +273,7 @@ async def test_what_the_application_has_for_too_long_is_given_up_and_told(caplog
         (late,) = await take(queue, 1)
         await until(lambda: cluster.record("jobs", 0, 0).failure_count)
         assert cluster.record("jobs", 0, 1).failure_count == 0, "nobody has it yet"
-        assert cluster.record("jobs", 0, 0).last_reason == "not processed within 150 ms"
+        assert cluster.record("jobs", 0, 0).last_reason == "the job ran longer than 0.15 s"
         assert "released records that were not processed within 150 ms: jobs-0, offset 0" in caplog.text
         again = next(delivery for delivery in await take(queue, 2) if delivery.offset == 0)
         assert again.delivery_count == 2
