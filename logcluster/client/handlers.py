@@ -30,6 +30,8 @@ Record = TypeVar("Record", bound=ConsumerRecord)
 CONCURRENCY_MAX: Final = 10_000
 THREAD_GRACE_MS: Final = 5_000
 """How long `process` waits for handler threads when it ends with an error or is cancelled."""
+HUNG_THREADS_MAX: Final = 256
+"""So many threads may outlast their time limit. Further ones count against the concurrency until they return."""
 _NO_LOOP_TEXTS: Final = ("no running event loop", "There is no current event loop")
 _HINT: Final = "pass a function that takes one record: `def handle(record)` or `async def handle(record)`"
 
@@ -52,6 +54,7 @@ class HandlerRunner(Generic[Record]):
     Args:
         for_thread: converts a record to the form that a function in a thread receives.
         threads: replaces the runner's own threads.
+        leaves_threads: a call that is cancelled before `close` does not wait for its thread.
 
     Raises:
         InvalidRequest: the function cannot be a handler, or the concurrency is out of range.
@@ -64,6 +67,7 @@ class HandlerRunner(Generic[Record]):
         concurrency: int,
         for_thread: Callable[[Record], object] | None = None,
         threads: HandlerThreads | None = None,
+        leaves_threads: bool = False,
     ) -> None:
         check_handler(function)
         _check_concurrency(concurrency)
@@ -72,7 +76,10 @@ class HandlerRunner(Generic[Record]):
         self._is_on_loop = is_coroutine_handler(function)
         self._has_blocked = False
         """A call has completed in a thread without returning an awaitable."""
-        self._threads: HandlerThreads = threads or ThreadedDisk(threads_max=concurrency, name="logcluster-handler")
+        self._hung: set[asyncio.Future[object]] = set()
+        self._hung_max = HUNG_THREADS_MAX if leaves_threads else 0
+        threads_max = concurrency + self._hung_max
+        self._threads: HandlerThreads = threads or ThreadedDisk(threads_max=threads_max, name="logcluster-handler")
         self._loop = asyncio.get_running_loop()
         self._abandoned: asyncio.Future[object] = self._loop.create_future()
         self._running_count = 0
@@ -144,6 +151,11 @@ class HandlerRunner(Generic[Record]):
         try:
             await asyncio.wait({call})
         except asyncio.CancelledError:
+            if not self.is_closed and len(self._hung) < self._hung_max:
+                logger.warning("a handler has exceeded its time limit, and is left running in its thread")
+                self._hung.add(call)
+                call.add_done_callback(self._ignore_late_result)
+                raise
             # The worker stays occupied while its thread does, so that the concurrency limit holds.
             await asyncio.wait({call, self._abandoned}, return_when=asyncio.FIRST_COMPLETED)
             if not call.done():
@@ -155,7 +167,13 @@ class HandlerRunner(Generic[Record]):
             raise
         finally:
             self._running_count -= 1
-            call.cancel()
+            if call not in self._hung:
+                call.cancel()
+
+    def _ignore_late_result(self, call: asyncio.Future[object]) -> None:
+        self._hung.remove(call)
+        if call.exception() is None:
+            _discard(call.result())
 
 
 def call_on_loop(loop: object, function: Callable[[], None]) -> bool:

@@ -134,7 +134,14 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
         """Return the last known committed offset of each assigned partition, without contacting the cluster."""
         return self._call(self._target.committed)
 
-    def process(self, handler: Handler[Value_co, Key_co], *, concurrency: int = 1, on_error: OnError = "stop") -> None:
+    def process(
+        self,
+        handler: Handler[Value_co, Key_co],
+        *,
+        concurrency: int = 1,
+        on_error: OnError = "stop",
+        time_limit_ms: int | None = None,
+    ) -> None:
         """Call a handler for each record, concurrently, until the consumer stops.
 
         Records with the same key are processed one at a time, in order, and a slow or failing key delays no other. A
@@ -151,6 +158,9 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
                 group's dead-letter topic and continues. A function receives a `FailedRecord` and returns one of these
                 actions. A record that cannot be decoded fails with `UndecodableRecord`; `"retry"` then means `"stop"`.
                 A record whose send fails unchecked fails with `RecordsLost`.
+            time_limit_ms: How long one call of the handler may take, in milliseconds. It is then cancelled, and fails
+                with `logcluster.worker.TimeLimitExceeded`, to which `on_error` applies. A thread cannot be cancelled,
+                so it can overlap with the next call for its key. By default, there is no limit.
 
         Raises:
             Exception: The handler's first exception, with a note that names the topic, partition and offset. That
@@ -161,4 +171,6 @@ class BlockingGroupConsumer(BlockingConsumer[Value_co, Key_co], of=_GroupConsume
         Ctrl-C:
             Running handlers are cancelled, and their records are delivered again.
         """
-        self._wait(self._target.process(handler, concurrency=concurrency, on_error=on_error))
+        self._wait(
+            self._target.process(handler, concurrency=concurrency, on_error=on_error, time_limit_ms=time_limit_ms)
+        )

@@ -9,6 +9,7 @@ from support.sim import backups
 
 from logcluster import InvalidRequest, LogClusterError
 from logcluster.client.group import scheduler
+from logcluster.worker import TimeLimitExceeded
 
 
 def play(script, *partitions, seed=1):
@@ -137,6 +138,20 @@ def test_seek_pause_and_stop_take_effect_at_the_next_start(concurrency):
         assert await committed(client) > 1_500
 
     play(script, with_busy_key(0, 2_000))
+
+
+def test_a_handler_that_exceeds_its_time_limit_fails_even_if_it_then_returns():
+    async def script(client):
+        async def handle(record):
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(20 if record.offset == 3 else 0.9)
+
+        async with client.consumer("t", group="g") as consumer:
+            with pytest.raises(TimeLimitExceeded):
+                await consumer.process(handle, time_limit_ms=1_000)
+        assert await committed(client) == 3
+
+    play(script, [b"key"] * 6)
 
 
 def test_a_close_with_a_deadline_cancels_handlers_and_commits_the_rest():

@@ -30,10 +30,11 @@ from logcluster.client.group.options import GroupOptions
 from logcluster.client.group.processing import Processing
 from logcluster.client.group.readers import Readers
 from logcluster.client.group.transactional_offsets import TransactionalOffsets
+from logcluster.client.handler_limits import call_within
 from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.handlers import HandlerRunner, call_on_loop
 from logcluster.client.misuse import misuse
-from logcluster.client.option_checks import check_close_timeout
+from logcluster.client.option_checks import check_close_timeout, check_range
 from logcluster.client.records import ConsumerRecord, Handler, Key_co, PartitionKey, Value_co
 from logcluster.client.typed.columns import with_decoded
 from logcluster.client.typed.formats import Formats, check_untyped_handler
@@ -367,7 +368,12 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
     # -- handlers ------------------------------------------------------------------------------------------------
 
     async def process(
-        self, handler: Handler[Value_co, Key_co], *, concurrency: int = 1, on_error: OnError = "stop"
+        self,
+        handler: Handler[Value_co, Key_co],
+        *,
+        concurrency: int = 1,
+        on_error: OnError = "stop",
+        time_limit_ms: int | None = None,
     ) -> None:
         """Call a handler for each record, concurrently, until the consumer stops.
 
@@ -385,6 +391,9 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
                 group's dead-letter topic and continues. A function receives a `FailedRecord` and returns one of these
                 actions. A record that cannot be decoded fails with `UndecodableRecord`; `"retry"` then means `"stop"`.
                 A record whose send fails unchecked fails with `RecordsLost`.
+            time_limit_ms: How long one call of the handler may take, in milliseconds. It is then cancelled, and fails
+                with `logcluster.worker.TimeLimitExceeded`, to which `on_error` applies. A thread cannot be cancelled,
+                so it can overlap with the next call for its key. By default, there is no limit.
 
         Raises:
             Exception: The handler's first exception, with a note that names the topic, partition and offset. That
@@ -395,7 +404,11 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
         Cancellation:
             Running handlers are cancelled, and their records are delivered again.
         """
-        runner = HandlerRunner[ConsumerRecord](handler, concurrency=concurrency)
+        if time_limit_ms is not None:
+            check_range("time_limit_ms", time_limit_ms, 1, 2**31 - 1)
+        runner = HandlerRunner[ConsumerRecord](
+            handler, concurrency=concurrency, leaves_threads=time_limit_ms is not None
+        )
         if self._decoder is None:
             check_untyped_handler(handler, call="client.consumer")
         if self._processing is not None:
@@ -418,6 +431,8 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
             send_letter=letters.send,
         )
         call: Callable[[ConsumerRecord], Awaitable[object]] = runner.__call__
+        if time_limit_ms is not None:
+            call = partial(call_within, time_limit_ms, call)
         if self._decoder is not None:
             call = with_decoded(call)
         if self._context.options.traces:

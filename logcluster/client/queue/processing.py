@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from logcluster.client.error_text import add_note, describe_error
-from logcluster.client.handler_limits import handler_limit
+from logcluster.client.handler_limits import call_within, handler_limit
 from logcluster.client.handlers import HandlerRunner
 from logcluster.client.misuse import is_misuse
 from logcluster.client.outputs import Outputs, begin_handling
@@ -147,13 +147,9 @@ class Processing:
                 handled.close()
             await self._source.ended(delivery, outcome)
 
-    async def _call_within(self, limit_ms: int, delivery: Delivery) -> None:
-        async with handler_limit(limit_ms):
-            await self._handler(delivery)
-
     async def _handle(self, delivery: Delivery) -> Outcome:
         limit_ms = self._time_limit_ms()
-        handler = self._handler if limit_ms is None else partial(self._call_within, limit_ms)
+        handler = self._handler if limit_ms is None else partial(call_within, limit_ms, self._handler)
         try:
             if self._timeout_ms is None:
                 await handler(delivery)

@@ -22,6 +22,7 @@ from logcluster import Delivery
 from logcluster.client import handlers
 from logcluster.client.misuse import is_misuse, misuse
 from logcluster.model import errors
+from logcluster.worker import TimeLimitExceeded
 
 WAIT_S = 20
 
@@ -481,6 +482,34 @@ def test_a_group_runs_plain_handlers_in_threads_and_keeps_what_they_finished():
         member.process(handle, concurrency=2)
         member.commit()
     assert (sorted(seen), committed) == (list(range(50)), [50])
+
+
+@pytest.mark.parametrize("is_bounded", [False, True])
+def test_a_group_goes_on_without_a_thread_that_exceeds_its_time_limit(is_bounded, monkeypatch):
+    monkeypatch.setattr(handlers, "HUNG_THREADS_MAX", 1 if is_bounded else 2)
+    gate, events = threading.Event(), []
+
+    def handle(record):
+        events.append(record.offset)
+        if len(events) < 4:
+            if is_bounded and len(events) == 3:
+                threading.Timer(1, gate.set).start()
+            gate.wait(WAIT_S)
+        elif record.offset == 1:
+            member.stop()
+
+    def decide(failed):
+        events.append((type(failed.error), gate.is_set()))
+        return "retry"
+
+    with group_member() as (member, committed):
+        with pytest.raises(errors.InvalidConfig, match="time_limit_ms"):
+            member.process(handle, time_limit_ms=0)
+        member.process(handle, on_error=decide, time_limit_ms=300)
+        member.commit()
+    gate.set()
+    assert events == [0, (TimeLimitExceeded, False), 0, (TimeLimitExceeded, is_bounded), 0, 1]
+    assert committed == [2]
 
 
 @pytest.mark.parametrize("on_error", ["skip", "retry", "dead-letter"])

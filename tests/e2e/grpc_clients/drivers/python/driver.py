@@ -118,8 +118,8 @@ async def ack(on, partition, offset):
     on.ack(objects[on, partition, offset])
 
 
-async def process(on, concurrency, retry=False):
-    return Opened(Handlers(on, concurrency=concurrency, on_error="retry" if retry else "stop"))
+async def process(on, concurrency, retry=False, **options):
+    return Opened(Handlers(on, concurrency=concurrency, on_error="retry" if retry else "stop", **options))
 
 
 async def work(on, topic, group, concurrency, lease_ms=None, time_limit_ms=None):
