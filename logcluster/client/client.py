@@ -8,6 +8,7 @@ Invariant: closing the client flushes and closes its open producers, then cancel
 
 from __future__ import annotations
 
+import asyncio
 import os
 import random
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -38,6 +39,7 @@ from logcluster.client.metadata_cache import MetadataCache
 from logcluster.client.misuse import RequiresAsyncWith, misuse
 from logcluster.client.offsets import Isolation, isolation_to_wire
 from logcluster.client.open_producers import OpenProducers
+from logcluster.client.open_readers import close_readers, raise_unfinished
 from logcluster.client.option_checks import (
     check_close_timeout,
     check_rack,
@@ -52,7 +54,7 @@ from logcluster.client.profiles.resolver import name_profile
 from logcluster.client.queue.options import Ordered, queue_options
 from logcluster.client.queue.queue import Queue
 from logcluster.client.queue.receipts import Leases
-from logcluster.client.records import Key, PartitionKey, Point, Points, Value
+from logcluster.client.records import Key, PartitionKey, Point, Points, RecordsLost, Value
 from logcluster.client.retry import RetryPolicy
 from logcluster.client.sending.accumulator import AccumulatorOptions
 from logcluster.client.sending.partitioner import checked_partitioner
@@ -294,7 +296,7 @@ class Client:
             if isinstance(error, LogClusterError):
                 name_profile(error, self._profile)
             raise
-        self._scope = TaskScope("client")
+        self._scope, self._closing = TaskScope("client"), asyncio.Lock()
         metadata = Metadata(
             connections, cache, clock=clock, scope=self._scope, topic_wait_ms=self._options.topic_wait_ms
         )
@@ -340,25 +342,46 @@ class Client:
         Does nothing if the client is already closed, or in a forked child process.
 
         Args:
-            timeout_ms: How long to wait for the records of all producers; see `Producer.close`.
+            timeout_ms: The deadline in milliseconds. With it, open queues and group consumers are closed first, and
+                handlers that are still running at the deadline are cancelled. The last acknowledgements may take two
+                seconds more. For the records of producers, see `Producer.close`.
 
         Raises:
             RecordsLost: Records whose results were never checked could not be written.
+            RequestTimedOut: Handlers were cancelled, or acknowledgements are unconfirmed. It names their groups.
         """
         check_close_timeout(timeout_ms)
-        if timeout_ms is not None and self._context is not None:
-            self._context.producers.close_within(timeout_ms)
-        await self._close(None)
+        await self._close(None, timeout_ms)
 
-    async def _close(self, error: BaseException | None) -> None:
-        if self._context is not None:
-            if self._context.origin.is_inherited:
-                return
-            self._context.origin.check()
-        context, self._context, self._admin = self._context, None, None
-        if context is None:
+    async def _close(self, error: BaseException | None, timeout_ms: int | None = None) -> None:
+        context = self._context
+        if context is None or context.origin.is_inherited:
             return
-        scope = self._scope
+        context.origin.check()
+        # Closing a reader ends the application's loop, which then leaves the client's block and closes it too.
+        async with self._closing:
+            if self._context is not context:
+                return
+            unfinished: list[LogClusterError] = []
+            if timeout_ms is not None:
+                deadline_ms = self._clock.monotonic_ms() + timeout_ms
+                context.producers.close_within(timeout_ms)
+                try:
+                    unfinished += await close_readers(context.outputs.readers, timeout_ms)
+                except BaseException as interruption:
+                    context.producers.close_within(0)
+                    await self._disconnect(context, interruption)
+                    raise
+                # Handlers may have opened further producers.
+                context.producers.close_within(max(0, deadline_ms - self._clock.monotonic_ms()))
+            try:
+                await self._disconnect(context, error)
+            except RecordsLost as lost:
+                unfinished.insert(0, lost)
+            raise_unfinished(unfinished)
+
+    async def _disconnect(self, context: Context, error: BaseException | None) -> None:
+        scope, self._context, self._admin = self._scope, None, None
         try:
             await context.producers.close(error)
         finally:

@@ -13,6 +13,7 @@ from contextvars import ContextVar
 from typing import Final
 
 from logcluster.client.futures import lost_records
+from logcluster.client.open_readers import Reader
 from logcluster.client.records import RecordsLost
 from logcluster.client.sending.batch import Batch
 
@@ -59,14 +60,14 @@ class Outputs:
 
     def __init__(self) -> None:
         self.count = 0
-        self.readers: set[object] = set()
+        self.readers: dict[Reader, None] = {}
         self._pending: dict[Batch, _Entry] = {}
         self._failed: list[_Entry] = []
         self._failed_end = 0
         self._forgotten: _Entry | None = None
 
-    def add_reader(self, reader: object) -> None:
-        self.readers.add(reader)
+    def add_reader(self, reader: Reader) -> None:
+        self.readers[reader] = None
         if (handled := running_input()) is not None:
             handled.has_reader = True
 

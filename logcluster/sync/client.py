@@ -139,10 +139,13 @@ class BlockingClient(BlockingContext, of=_Client):
         Does nothing if the client is already closed, or in a forked child process.
 
         Args:
-            timeout_ms: How long to wait for the records of all producers; see `Producer.close`.
+            timeout_ms: The deadline in milliseconds. With it, open queues and group consumers are closed first, and
+                handlers that are still running at the deadline are cancelled. The last acknowledgements may take two
+                seconds more. For the records of producers, see `Producer.close`.
 
         Raises:
             RecordsLost: Records whose results were never checked could not be written.
+            RequestTimedOut: Handlers were cancelled, or acknowledgements are unconfirmed. It names their groups.
         """
         self._wait(self._target.close(timeout_ms=timeout_ms))
 

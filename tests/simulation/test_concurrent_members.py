@@ -154,6 +154,27 @@ def test_a_handler_that_exceeds_its_time_limit_fails_even_if_it_then_returns():
     play(script, [b"key"] * 6)
 
 
+def test_a_client_with_a_deadline_closes_its_members():
+    async def handle(record):
+        await asyncio.sleep(20 if record.offset == 3 else 0)
+
+    async def main(world, observer):
+        await observer.admin.create_topic("t", partitions=1)
+        async with world.connect(world.driver) as client, client.producer() as producer:
+            await producer.send_many("t", [b"x"] * 6)
+            consumer = await client.consumer("t", group="g", auto_commit_interval_ms=60_000).__aenter__()
+            processing = asyncio.ensure_future(consumer.process(handle))
+            await asyncio.sleep(5)
+            with pytest.raises(LogClusterError, match="group g: 1 handler was cancelled"):
+                await client.close(timeout_ms=1_000)
+            with pytest.raises(LogClusterError, match="did not finish in time"):
+                await processing
+        assert await committed(observer) == 3
+        assert not (await observer.admin.groups.describe("g"))[0].members
+
+    backups.play(main, seed=1)
+
+
 def test_a_close_with_a_deadline_cancels_handlers_and_commits_the_rest():
     async def script(client):
         async def handle(record):

@@ -114,6 +114,10 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
     def _processing(self) -> Processing | None:
         return self._assignment.processing
 
+    @property
+    def _group(self) -> str:
+        return self._group_options.member.group
+
     # -- facts ---------------------------------------------------------------------------------------------------
 
     @property
@@ -259,7 +263,7 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
                     left_ms = None if timeout_ms is None else max(0, began_ms + timeout_ms - self._clock.monotonic_ms())
                     await self._assignment.leave(outputs_ms=left_ms if error is None else HURRIED_OUTPUTS_MS)
             finally:
-                self._context.outputs.readers.discard(self)
+                self._context.outputs.readers.pop(self, None)
                 self.transactional_offsets.decide()
                 await super().close()
             lost = self._assignment.gate.take_failure()
@@ -430,15 +434,7 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
             on_skipped=self._count_skipped,
             send_letter=letters.send,
         )
-        call: Callable[[ConsumerRecord], Awaitable[object]] = runner.__call__
-        if time_limit_ms is not None:
-            call = partial(call_within, time_limit_ms, call)
-        if self._decoder is not None:
-            call = with_decoded(call)
-        if self._context.options.traces:
-            from logcluster.client.tracing import traced
-
-            call = traced(call, group=self._group_options.member.group)
+        call = self._call_of(runner, time_limit_ms)
 
         async def handle(record: ConsumerRecord) -> None:
             with self._assignment.application.handling():
@@ -472,6 +468,20 @@ class GroupConsumer(Consumer[Value_co, Key_co]):
             raise lost
         if self._is_stopping:
             await assignment.commit_by_itself(is_last=True)
+
+    def _call_of(
+        self, runner: HandlerRunner[ConsumerRecord], time_limit_ms: int | None
+    ) -> Callable[[ConsumerRecord], Awaitable[object]]:
+        call: Callable[[ConsumerRecord], Awaitable[object]] = runner.__call__
+        if time_limit_ms is not None:
+            call = partial(call_within, time_limit_ms, call)
+        if self._decoder is not None:
+            call = with_decoded(call)
+        if self._context.options.traces:
+            from logcluster.client.tracing import traced
+
+            call = traced(call, group=self._group)
+        return call
 
     def _keep_bytes(self, keeps_bytes: bool) -> None:
         """Switch between the records for `process` and those for loops; the current batch is fetched again."""

@@ -67,6 +67,9 @@ class Processing:
         failed: FailedRecords,
         runner: HandlerRunner[ConsumerRecord],
     ) -> None:
+        self.cancelled_count = 0
+        """How many handlers were running at the deadline of a close."""
+        self._running_count = 0
         self._handler = handler
         self._source = source
         self._deliveries = deliveries
@@ -125,6 +128,7 @@ class Processing:
             async with time_limit(timeout_ms):
                 await self._is_over.wait()
         except TimeoutError:
+            self.cancelled_count = self._running_count
             self.fail(ShuttingDown("the consumer was closed, and its handlers did not finish in time"))
 
     # Partitions.
@@ -274,10 +278,12 @@ class Processing:
             return
         job.attempts += 1
         handled = begin_handling(self._gate.outputs)
+        self._running_count += 1
         try:
             try:
                 await self._handler(job.record)
             finally:
+                self._running_count -= 1
                 handled.close()
         except Exception as error:  # noqa: BLE001 - the user says what becomes of it
             if not self._result.done():  # else the handler has turned its cancellation into another error

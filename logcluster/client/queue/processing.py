@@ -63,6 +63,9 @@ class Processing:
         timeout_ms: int | None,
         time_limit_ms: Callable[[], int | None],
     ) -> None:
+        self.cancelled_count = 0
+        """How many handlers were running at the deadline of a close."""
+        self._running_count = 0
         self._handler = handler
         self._runner = runner
         self._source = source
@@ -129,6 +132,7 @@ class Processing:
 
     def _give_up(self) -> None:
         if not self._late.done():
+            self.cancelled_count = self._running_count
             self._late.set_exception(ShuttingDown("the queue was closed, and its handlers did not finish in time"))
 
     def renew(self, deliveries: Iterable[Delivery]) -> None:
@@ -141,9 +145,11 @@ class Processing:
     async def _work(self) -> None:
         while not self._runner.is_closed and (delivery := await self._source.take()) is not None:
             handled = delivery._input = begin_handling(self._outputs)
+            self._running_count += 1
             try:
                 outcome = await self._handle(delivery)
             finally:
+                self._running_count -= 1
                 handled.close()
             await self._source.ended(delivery, outcome)
 

@@ -181,7 +181,7 @@ class Queue(Generic[Value_co, Key_co]):
                 timer.cancel()
             self._interrupted.clear()
             self._worker = None
-            self._outputs.readers.discard(self)
+            self._outputs.readers.pop(self, None)
             left_ms = None if timeout_ms is None else began_ms + timeout_ms - self._clock.monotonic_ms()
             try:
                 unconfirmed = await worker.end(None if left_ms is None else max(left_ms, LAST_SETTLEMENTS_MS))
@@ -191,6 +191,10 @@ class Queue(Generic[Value_co, Key_co]):
                 raise unconfirmed
 
     # Facts.
+
+    @property
+    def _group(self) -> str:
+        return self._options.group
 
     @property
     def session_id(self) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 from support.client.fake_cluster import FakeCluster
@@ -100,3 +101,40 @@ async def test_a_queue_that_closes_with_a_deadline_cancels_handlers_and_reports_
         async with client.queue("jobs", group="g") as queue:
             assert sorted(job.offset for job in await take(queue, 2)) == [0, 1]
         cluster.elect("offline", 0, 0)
+
+
+@pytest.mark.parametrize(("duration_s", "is_silent"), [(0.5, False), (20, False), (0.5, True)])
+@in_virtual_time
+async def test_a_client_with_a_deadline_closes_its_queues_before_its_producers(duration_s, is_silent) -> None:
+    async def application():
+        async def handle(_job):
+            started.set()
+            await asyncio.sleep(duration_s)
+            producer.send_nowait("results", b"result")
+
+        with suppress(ShuttingDown):
+            async with client, client.queue("jobs", group="a") as queue, client.queue("idle", group="b"):
+                producer = await client.producer().__aenter__()
+                await queue.process(handle, concurrency=2)
+
+    cluster, started = make(partitions=1, records=2, brokers=1), asyncio.Event()
+    (results,), _ = cluster.add_topic("results"), cluster.add_topic("idle")
+    client, running = cluster.client(), asyncio.ensure_future(application())
+    await started.wait()
+    await asyncio.sleep(0.1)
+    began_s = asyncio.get_running_loop().time()
+    if is_silent:
+        cluster.silent.add(0)
+        (await client.producer().__aenter__()).send_nowait("results", b"of no job")
+        with pytest.raises(RecordsLost, match="1 record") as caught:
+            await client.close(timeout_ms=1_000)
+        assert "group a: the last acknowledgements" in caught.value.__notes__[-1]
+    elif duration_s > 1:
+        with pytest.raises(RequestTimedOut, match="group a: 2 handlers were cancelled"):
+            await client.close(timeout_ms=1_000)
+        assert (cluster.states("jobs"), results.values()) == (["available"] * 2, [])
+    else:
+        await client.close(timeout_ms=1_000)
+        assert (cluster.states("jobs"), results.values()) == (["accepted"] * 2, [b"result"] * 2)
+    assert asyncio.get_running_loop().time() - began_s < 3.1
+    await running
