@@ -25,6 +25,7 @@ from logcluster.model.error_reasons import (
     CONNECTION_REFUSED,
 )
 from logcluster.model.errors import (
+    AuthenticationFailed,
     BrokerNotAvailable,
     LogClusterError,
     NotReady,
@@ -35,6 +36,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.external import no_external_address
 from logcluster.model.ids import Endpoint
+from logcluster.rpc.credentials import is_refused_password
 from logcluster.rpc.grpc_carrier import is_grpc_lost
 from logcluster.rpc.lane.calls import ClientCall
 from logcluster.runtime.clock import Clock
@@ -174,6 +176,10 @@ def has_no_place(error: LogClusterError) -> bool:
     return isinstance(error, BrokerNotAvailable) and "connections_max" in error.facts
 
 
+def _is_refusal(error: LogClusterError) -> bool:
+    return has_no_place(error) or is_refused_password(error)
+
+
 class Connections:
     """The connections of one client to all brokers.
 
@@ -292,6 +298,8 @@ class Connections:
                 # A broker has responded, so the earlier failures were only wrong guesses of its lane port.
                 failures.clear()
                 return
+            if (refusal := next(filter(is_refused_password, failures), None)) is not None:
+                raise AuthenticationFailed(refusal.message) from error
             if (refusal := next(filter(has_no_place, failures), None)) is not None:
                 raise refusal from error
             trouble = await self._tls_trouble(failures)
@@ -451,7 +459,7 @@ class Connections:
                 if isinstance(error, RequestTimedOut) or error.refresh_metadata:
                     self._failed_at_ms[carrier, endpoint] = self._clock.monotonic_ms()
                 # One unknown outcome makes the round's outcome unknown; of definite ones a refusal says the most.
-                if failure is None or (failure.definite and not (error.definite and has_no_place(failure))):
+                if failure is None or (failure.definite and not (error.definite and _is_refusal(failure))):
                     failure = error
                 continue
             self._note_response(carrier, endpoint, response)
@@ -462,7 +470,7 @@ class Connections:
         if (
             isinstance(failure, BrokerNotAvailable)
             and not isinstance(failure, TlsHandshakeFailed)
-            and not has_no_place(failure)
+            and not _is_refusal(failure)
         ):
             raise BrokerNotAvailable("no broker can be reached", addresses=addresses) from failure
         raise failure

@@ -17,6 +17,7 @@ from logcluster.overview.refresh import is_denial
 from logcluster.overview.sampling import ANSWER_TIMEOUT_MS_MAX, GROUPS_PER_SAMPLE, Sampler
 from logcluster.overview.steps import with_pauses
 from logcluster.overview.view import compare_in_steps
+from logcluster.rpc.credentials import is_refused_password
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
@@ -200,7 +201,7 @@ class Monitor:
 
 
 def _is_refusal(error: LogClusterError | None) -> bool:
-    return isinstance(error, AuthenticationFailed) or is_denial(error)
+    return isinstance(error, AuthenticationFailed) or is_refused_password(error) or is_denial(error)
 
 
 async def _wait(event: asyncio.Event, timeout_ms: int) -> None:

@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 AUTHENTICATE: Final = "/logcluster.v1.AuthenticationService/Authenticate"
 TIMEOUT_S: Final = 10.0
+REFUSED_PASSWORD_PAUSE_MS: Final = 2_000
+"""A channel tries a refused password only this often, which stays below a broker's limit on guesses."""
 
 
 class Proof(Protocol):
@@ -98,6 +100,12 @@ class PasswordCredentials:
 
     def __repr__(self) -> str:
         return f"PasswordCredentials({self.user!r}, ...)"
+
+    @property
+    def may_be_rotating(self) -> bool:
+        """Whether a password has worked before, and a file or function can supply another."""
+        is_replaceable = bool(self._password_file) or callable(self._password)
+        return is_replaceable and self._worked is not None and not self.is_optional
 
     def proofs(self) -> Iterator[Proof]:
         from logcluster.core.rights import scram  # clients without a password do not wait for its library
@@ -281,6 +289,11 @@ def http_authorization(credentials: Credentials | None) -> str:
     return credentials.http_authorization() if isinstance(credentials, TokenCredentials) else ""
 
 
+def is_refused_password(error: BaseException | None) -> bool:
+    """Whether a broker is unavailable only until the client's password file or function has been updated."""
+    return isinstance(error, errors.BrokerNotAvailable) and "refused_user" in error.facts
+
+
 async def prove(
     open_call: Callable[[], Any], credentials: Credentials, *, answered: Callable[[], None] = lambda: None
 ) -> pb.AuthenticateResponse:
@@ -294,8 +307,26 @@ async def prove(
         AioRpcError: the server does not take it, or cannot be talked to.
         AuthenticationFailed: the server did not prove what it has to.
         InvalidConfig: as `Credentials.proofs`.
+        BrokerNotAvailable: replaces a refusal or `InvalidConfig` if the password may be in the middle of a rotation.
         Cancellation: the call is cancelled.
     """
+    try:
+        return await _prove(open_call, credentials, answered)
+    except (grpc.aio.AioRpcError, errors.InvalidConfig) as error:
+        is_refusal = isinstance(error, errors.InvalidConfig) or error.code() is grpc.StatusCode.UNAUTHENTICATED
+        if not (is_refusal and isinstance(credentials, PasswordCredentials) and credentials.may_be_rotating):
+            raise
+        reason = error.message if isinstance(error, errors.InvalidConfig) else error.details()
+        raise errors.BrokerNotAvailable(
+            f"cannot authenticate again: {reason}",
+            hint="give the password file or function the user's current password",
+            refused_user=credentials.user,
+        ) from error
+
+
+async def _prove(
+    open_call: Callable[[], Any], credentials: Credentials, answered: Callable[[], None]
+) -> pb.AuthenticateResponse:
     failure: grpc.aio.AioRpcError | None = None
     for proof in credentials.proofs():
         call = open_call()

@@ -14,7 +14,7 @@ from typing import Any, Final
 import grpc
 
 from logcluster.model import errors
-from logcluster.rpc.credentials import AUTHENTICATE, Credentials, prove
+from logcluster.rpc.credentials import AUTHENTICATE, REFUSED_PASSWORD_PAUSE_MS, Credentials, is_refused_password, prove
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2 as pb
 from logcluster.wire.status import status_from_error
@@ -39,6 +39,8 @@ class GrpcSession:
         """Empty: goes on without."""
         self._began_ms = 0
         self._renew_ms = 0
+        self._refusal: errors.LogClusterError | None = None
+        self._refused_until_ms = 0
         self._lock = asyncio.Lock()
 
     def belongs_to(self, channel: grpc.aio.Channel) -> None:
@@ -86,6 +88,8 @@ class GrpcSession:
         return now_ms < self._began_ms + FRESH_MS and channel.get_state() is grpc.ChannelConnectivity.READY
 
     async def _authenticate(self) -> None:
+        if self._refusal is not None and self._clock.monotonic_ms() < self._refused_until_ms:
+            raise _as_rpc_error(self._refusal)
         channel = self._channel()
         assert channel is not None, "a session requires a channel"
         open_call = channel.stream_stream(
@@ -103,6 +107,10 @@ class GrpcSession:
                 return
             raise
         except errors.LogClusterError as error:
+            if is_refused_password(error):
+                # A copy, because a traceback would keep the channel alive.
+                self._refusal = errors.BrokerNotAvailable(error.message, hint=error.hint, **error.facts)
+                self._refused_until_ms = self._clock.monotonic_ms() + REFUSED_PASSWORD_PAUSE_MS
             raise _as_rpc_error(error) from error
         self._authorization = f"Session {response.session_token}"
         self._began_ms = self._clock.monotonic_ms()

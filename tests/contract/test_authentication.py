@@ -260,7 +260,12 @@ async def test_the_file_may_have_the_new_password_before_the_cluster(cluster, tm
     cluster.change(user("alice", "other", epoch=2))
     await call(cluster.stub(endpoint, identity))
     cluster.change(user("alice", "third", epoch=3))
+    with pytest.raises(errors.BrokerNotAvailable, match="invalid user name or password"):  # so it is retried
+        await call(cluster.stub(endpoint, identity))
     with pytest.raises(errors.AuthenticationFailed):
+        await call(cluster.stub(endpoint, PasswordCredentials("alice", password_file=file)))
+    file.write_text("")
+    with pytest.raises(errors.BrokerNotAvailable, match="is empty"):
         await call(cluster.stub(endpoint, identity))
 
 

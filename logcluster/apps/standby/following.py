@@ -25,6 +25,7 @@ from logcluster.client.client import Client
 from logcluster.core.metadata.standby_topics import PROMOTION_MARKS
 from logcluster.model import errors
 from logcluster.model.errors import InvalidRequest, LogClusterError, StandbyDiverged, StandbyFenced, StandbyRefused
+from logcluster.rpc.credentials import is_refused_password
 from logcluster.runtime.scope import TaskScope
 
 Result = TypeVar("Result")
@@ -138,7 +139,7 @@ def problem_of(error: LogClusterError, *, is_of_source: bool) -> Problem:
     kind: ProblemKind = "source_unreachable" if is_of_source else "standby_unavailable"
     if isinstance(error, StandbyDiverged):
         return Problem(kind="diverged", message=error.message, hint=error.hint)
-    if isinstance(error, _DENIALS):
+    if isinstance(error, _DENIALS) or is_refused_password(error):
         kind = "denied"
     elif isinstance(error, StandbyRefused) or not (error.retriable or is_of_source):
         kind = "refused"

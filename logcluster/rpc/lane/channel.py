@@ -26,7 +26,7 @@ from logcluster.model.error_reasons import (
 )
 from logcluster.model.ids import Endpoint
 from logcluster.model.probes import probe
-from logcluster.rpc.credentials import AUTHENTICATE, Credentials, prove
+from logcluster.rpc.credentials import AUTHENTICATE, REFUSED_PASSWORD_PAUSE_MS, Credentials, is_refused_password, prove
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.calls import DEADLINE_EXCEEDED_DETAILS, ClientCall, StreamStreamCall, UnaryUnaryCall
 from logcluster.rpc.lane.client_connection import ClientConnection
@@ -460,10 +460,12 @@ class LaneChannel:
             code, details, trailing = status_from_error(error)
         else:
             code, details, trailing = error.code(), error.details() or "", tuple(error.trailing_metadata() or ())
-        if code is StatusCode.UNAUTHENTICATED:
+        is_rotating = is_refused_password(error)
+        if code is StatusCode.UNAUTHENTICATED or is_rotating:
+            pause_ms = REFUSED_PASSWORD_PAUSE_MS if is_rotating else CONNECTION_LIMIT_PAUSE_MS
             self._refusal = frames.encode_status(code.value[0], details, frames.encode_metadata(trailing))
-            self._refused_until = self.loop_time() + CONNECTION_LIMIT_PAUSE_MS / 1000
-        is_final = code in (StatusCode.UNAUTHENTICATED, StatusCode.INVALID_ARGUMENT)
+            self._refused_until = self.loop_time() + pause_ms / 1000
+        is_final = is_rotating or code in (StatusCode.UNAUTHENTICATED, StatusCode.INVALID_ARGUMENT)
         reason = CONNECTION_CLOSED if code is StatusCode.UNAVAILABLE and not trailing else None
         self._end_waiting(code, details, trailing, reason=reason, all_of_them=is_final)
 

@@ -382,11 +382,16 @@ async def test_a_service_follows_its_password_file(scene, tmp_path):
     scene.client = await scene.connect(user=user, password=None, password_file=str(file))
     producer, reader = await scene.producer(), await scene.reader()
     await send(producer, outgoing(b"0"))
+    assert await read(reader, 1) == [b"0"]
     await admin.set_password(user, " the second password ")
-    await scene.balancer.cut()
-    await asyncio.sleep(1)
-    sending = producer.start("send", records=outgoing(b"1"))
-    await asyncio.sleep(3)  # a connection with the old password lasts for up to a few seconds
+    reading = reader.start("next")
+    # A connection with the old password lasts for up to a few seconds.
+    count = 1
+    while not await is_waiting(sending := producer.start("send", records=outgoing(b"%d" % count)), 5):
+        assert [each.get("offset") for each in await sending.result()] == [count]
+        count += 1
+        await asyncio.sleep(0.2)
+    assert await scene.count() == count
     file.write_bytes(b" the second password \r\n")
-    assert [each.get("offset") for each in await sending.result()] == [1]
-    assert await read(reader, 2) == numbers(2)
+    assert [each.get("offset") for each in await sending.result()] == [count]
+    assert [record_of(*await reading.result()).value, *await read(reader, count - 1)] == numbers(1, count + 1)

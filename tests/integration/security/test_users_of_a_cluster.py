@@ -13,6 +13,7 @@ import pytest_asyncio
 
 import logcluster
 from logcluster import sync
+from logcluster.broker.authentication.failed_attempts import FORGIVEN_PER_SECOND
 from logcluster.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(300)]
@@ -65,6 +66,44 @@ async def test_the_blocking_client_comes_in(cluster: Cluster) -> None:
             return client.admin.who_am_i().principal
 
     assert await asyncio.to_thread(work) == "alice"
+
+
+@both_carriers
+async def test_a_service_outlasts_a_refused_password(cluster: Cluster, transport: Any) -> None:
+    name, password, logins = f"late-{transport}", "first", []
+
+    def current() -> str:
+        logins.append(asyncio.get_running_loop().time())
+        return password
+
+    async with AsyncExitStack() as stack:
+        admin = (await stack.enter_async_context(cluster.client(user="alice", password=PASSWORD))).admin
+        await admin.create_user(name, "first", superuser=True)
+        await admin.create_topic(name, partitions=3)
+        await asyncio.sleep(1)  # every broker knows
+        client = cluster.client(transport=transport, user=name, password=current, request_timeout_ms=4_000)
+        await stack.enter_async_context(client)
+        producer = await stack.enter_async_context(client.producer())
+        readers = client.consumer(name, group=name, start="earliest"), client.queue(name, group=f"{name}-jobs")
+        reads = [asyncio.ensure_future((await stack.enter_async_context(one)).read(1)) for one in readers]
+        await admin.set_password(name, "second")
+        with pytest.raises(logcluster.BrokerNotAvailable, match="invalid user name or password"):
+            async with asyncio.timeout(60):
+                while await client.admin.who_am_i():
+                    await asyncio.sleep(0.1)
+        logins.clear()
+        sent = producer.send_nowait(name, b"value")
+        await asyncio.sleep(4)
+        assert not any(one.done() for one in (sent, *reads))
+        assert len(logins) <= 3 * FORGIVEN_PER_SECOND * (logins[-1] - logins[0] + 2)
+        password = "second"
+        await sent
+        assert [[record.value for record in await one] for one in reads] == [[b"value"]] * 2
+    async with cluster.client(user="alice", password=PASSWORD) as other:
+        await other.admin.delete_user(name)
+    await asyncio.sleep(1)
+    with pytest.raises(logcluster.AuthenticationFailed):  # opening it again is a first connection
+        await enter(client)
 
 
 @both_carriers
