@@ -68,11 +68,12 @@ class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
     async def Transact(self, request: pb.TransactRequest, context: Any) -> pb.TransactResponse:  # noqa: N802
         return await self._transacting.transact(caller_of(context), request, timeout_ms=remaining_ms(context))
 
-    async def CreateTopic(self, request: pb.CreateTopicRequest, context: Any) -> pb.TopicInfo:  # noqa: N802
-        return await self._topics.create(caller_of(context), request, timeout_ms=remaining_ms(context))
+    async def CreateTopic(self, request: pb.CreateTopicRequest, context: Any) -> pb.CreateTopicResponse:  # noqa: N802
+        topic = await self._topics.create(caller_of(context), request, timeout_ms=remaining_ms(context))
+        return pb.CreateTopicResponse(topic=topic)
 
-    async def DescribeTopic(self, request: pb.DescribeTopicRequest, context: Any) -> pb.TopicInfo:  # noqa: N802
-        return await self._topics.describe(caller_of(context), request)
+    async def DescribeTopic(self, request: pb.DescribeTopicRequest, context: Any) -> pb.DescribeTopicResponse:  # noqa: N802
+        return pb.DescribeTopicResponse(topic=await self._topics.describe(caller_of(context), request))
 
     async def DescribeLag(self, request: pb.DescribeLagRequest, context: Any) -> pb.DescribeLagResponse:  # noqa: N802
         return await self._lag.describe(caller_of(context), request, timeout_ms=remaining_ms(context))

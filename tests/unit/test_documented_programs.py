@@ -33,7 +33,7 @@ def program_of(block: str) -> str:
     except SyntaxError:
         names = [node for node in ast.walk(ast.parse(block)) if isinstance(node, ast.Name)]
         bound = {node.id for node in names if isinstance(node.ctx, ast.Store)}
-        named = (ast.ExceptHandler, ast.ClassDef, ast.alias)
+        named = (ast.ExceptHandler, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef, ast.alias)
         bound |= {node.name for node in ast.walk(ast.parse(block)) if isinstance(node, named)}
         given = sorted({node.id for node in names} - bound - set(dir(builtins)) - {"asyncio", "signal", "logcluster"})
         unknown = set(given) - GIVEN.keys()

@@ -100,7 +100,7 @@ func TestClient(t *testing.T) {
 			b.expect("CreateTopic", &request).end(err)
 			b.equal(request.IsRetry, false)
 		}
-		b.expect("CreateTopic", &request).reply(&pb.TopicInfo{Partitions: []*pb.PartitionInfo{{}}})
+		b.expect("CreateTopic", &request).reply(&pb.CreateTopicResponse{Topic: &pb.TopicInfo{Partitions: []*pb.PartitionInfo{{}}}})
 		b.equal([]any{request.IsRetry, (<-created).Partitions[0].Leader}, []any{true, int32(-1)})
 	})
 

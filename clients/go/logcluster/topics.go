@@ -44,19 +44,19 @@ func (c *Client) CreateTopic(ctx context.Context, topic TopicConfig) (TopicInfo,
 	request, response := &pb.CreateTopicRequest{
 		Name: topic.Name, Partitions: topic.Partitions, ReplicationFactor: topic.ReplicationFactor,
 		Config: topic.Config, ExistOk: topic.ExistOK,
-	}, &pb.TopicInfo{}
+	}, &pb.CreateTopicResponse{}
 	err := c.retry(ctx, c.config.Timeout, func(op *operation) error {
 		request.IsRetry = op.uncertain
 		return op.call(pb.MessagingService_CreateTopic_FullMethodName, request, response)
 	})
-	return topicInfo(response), err
+	return topicInfo(response.Topic), err
 }
 
 // DescribeTopic returns a topic's partitions and settings.
 func (c *Client) DescribeTopic(ctx context.Context, name string) (TopicInfo, error) {
-	response := &pb.TopicInfo{}
+	response := &pb.DescribeTopicResponse{}
 	err := c.invoke(ctx, pb.MessagingService_DescribeTopic_FullMethodName, &pb.DescribeTopicRequest{Name: name}, response)
-	return topicInfo(response), err
+	return topicInfo(response.Topic), err
 }
 
 // Lag reports how far a consumer group or a queue is behind. It fails if any partition's lag is
@@ -71,8 +71,8 @@ func (c *Client) Lag(ctx context.Context, group string) (lags []PartitionLag, er
 }
 
 func topicInfo(topic *pb.TopicInfo) TopicInfo {
-	info := TopicInfo{Name: topic.Name, Config: topic.Config}
-	for _, p := range topic.Partitions {
+	info := TopicInfo{Name: topic.GetName(), Config: topic.GetConfig()}
+	for _, p := range topic.GetPartitions() {
 		leader := int32(-1)
 		if p.LeaderId != nil {
 			leader = *p.LeaderId

@@ -2452,6 +2452,50 @@ func (x *CreateTopicRequest) GetIsRetry() bool {
 	return false
 }
 
+type CreateTopicResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         *TopicInfo             `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateTopicResponse) Reset() {
+	*x = CreateTopicResponse{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateTopicResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateTopicResponse) ProtoMessage() {}
+
+func (x *CreateTopicResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateTopicResponse.ProtoReflect.Descriptor instead.
+func (*CreateTopicResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *CreateTopicResponse) GetTopic() *TopicInfo {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
 type DescribeTopicRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2461,7 +2505,7 @@ type DescribeTopicRequest struct {
 
 func (x *DescribeTopicRequest) Reset() {
 	*x = DescribeTopicRequest{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[28]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2473,7 +2517,7 @@ func (x *DescribeTopicRequest) String() string {
 func (*DescribeTopicRequest) ProtoMessage() {}
 
 func (x *DescribeTopicRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[28]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2486,7 +2530,7 @@ func (x *DescribeTopicRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeTopicRequest.ProtoReflect.Descriptor instead.
 func (*DescribeTopicRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{28}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DescribeTopicRequest) GetName() string {
@@ -2494,6 +2538,50 @@ func (x *DescribeTopicRequest) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+type DescribeTopicResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Topic         *TopicInfo             `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeTopicResponse) Reset() {
+	*x = DescribeTopicResponse{}
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeTopicResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeTopicResponse) ProtoMessage() {}
+
+func (x *DescribeTopicResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeTopicResponse.ProtoReflect.Descriptor instead.
+func (*DescribeTopicResponse) Descriptor() ([]byte, []int) {
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *DescribeTopicResponse) GetTopic() *TopicInfo {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
 }
 
 type TopicInfo struct {
@@ -2508,7 +2596,7 @@ type TopicInfo struct {
 
 func (x *TopicInfo) Reset() {
 	*x = TopicInfo{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[29]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +2608,7 @@ func (x *TopicInfo) String() string {
 func (*TopicInfo) ProtoMessage() {}
 
 func (x *TopicInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[29]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +2621,7 @@ func (x *TopicInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicInfo.ProtoReflect.Descriptor instead.
 func (*TopicInfo) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{29}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TopicInfo) GetName() string {
@@ -2570,7 +2658,7 @@ type PartitionInfo struct {
 
 func (x *PartitionInfo) Reset() {
 	*x = PartitionInfo{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[30]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2670,7 @@ func (x *PartitionInfo) String() string {
 func (*PartitionInfo) ProtoMessage() {}
 
 func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[30]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2683,7 @@ func (x *PartitionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionInfo.ProtoReflect.Descriptor instead.
 func (*PartitionInfo) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{30}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PartitionInfo) GetPartition() int32 {
@@ -2635,7 +2723,7 @@ type DescribeLagRequest struct {
 
 func (x *DescribeLagRequest) Reset() {
 	*x = DescribeLagRequest{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[31]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2647,7 +2735,7 @@ func (x *DescribeLagRequest) String() string {
 func (*DescribeLagRequest) ProtoMessage() {}
 
 func (x *DescribeLagRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[31]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2660,7 +2748,7 @@ func (x *DescribeLagRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeLagRequest.ProtoReflect.Descriptor instead.
 func (*DescribeLagRequest) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{31}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DescribeLagRequest) GetGroup() string {
@@ -2680,7 +2768,7 @@ type DescribeLagResponse struct {
 
 func (x *DescribeLagResponse) Reset() {
 	*x = DescribeLagResponse{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[32]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2692,7 +2780,7 @@ func (x *DescribeLagResponse) String() string {
 func (*DescribeLagResponse) ProtoMessage() {}
 
 func (x *DescribeLagResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[32]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2705,7 +2793,7 @@ func (x *DescribeLagResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeLagResponse.ProtoReflect.Descriptor instead.
 func (*DescribeLagResponse) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{32}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DescribeLagResponse) GetPartitions() []*PartitionLag {
@@ -2728,7 +2816,7 @@ type PartitionLag struct {
 
 func (x *PartitionLag) Reset() {
 	*x = PartitionLag{}
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[33]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2740,7 +2828,7 @@ func (x *PartitionLag) String() string {
 func (*PartitionLag) ProtoMessage() {}
 
 func (x *PartitionLag) ProtoReflect() protoreflect.Message {
-	mi := &file_logcluster_v1_messaging_proto_msgTypes[33]
+	mi := &file_logcluster_v1_messaging_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2753,7 +2841,7 @@ func (x *PartitionLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionLag.ProtoReflect.Descriptor instead.
 func (*PartitionLag) Descriptor() ([]byte, []int) {
-	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{33}
+	return file_logcluster_v1_messaging_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *PartitionLag) GetTopic() string {
@@ -2980,9 +3068,13 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\bis_retry\x18\x06 \x01(\bR\aisRetry\x1a9\n" +
 	"\vConfigEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"*\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"E\n" +
+	"\x13CreateTopicResponse\x12.\n" +
+	"\x05topic\x18\x01 \x01(\v2\x18.logcluster.v1.TopicInfoR\x05topic\"*\n" +
 	"\x14DescribeTopicRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xd6\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"G\n" +
+	"\x15DescribeTopicResponse\x12.\n" +
+	"\x05topic\x18\x01 \x01(\v2\x18.logcluster.v1.TopicInfoR\x05topic\"\xd6\x01\n" +
 	"\tTopicInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12<\n" +
 	"\n" +
@@ -3030,7 +3122,7 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\x1aTRANSACT_OUTCOME_COMMITTED\x10\x01\x12\x1b\n" +
 	"\x17TRANSACT_OUTCOME_REPEAT\x10\x02\x12\x1f\n" +
 	"\x1bTRANSACT_OUTCOME_INPUT_LOST\x10\x03\x12\x1c\n" +
-	"\x18TRANSACT_OUTCOME_REFUSED\x10\x042\xa6\x06\n" +
+	"\x18TRANSACT_OUTCOME_REFUSED\x10\x042\xbc\x06\n" +
 	"\x10MessagingService\x12W\n" +
 	"\fOpenProducer\x12\".logcluster.v1.OpenProducerRequest\x1a#.logcluster.v1.OpenProducerResponse\x12?\n" +
 	"\x04Send\x12\x1a.logcluster.v1.SendRequest\x1a\x1b.logcluster.v1.SendResponse\x12T\n" +
@@ -3038,9 +3130,9 @@ const file_logcluster_v1_messaging_proto_rawDesc = "" +
 	"\tSubscribe\x12\x1f.logcluster.v1.SubscribeRequest\x1a .logcluster.v1.SubscribeResponse(\x010\x01\x12H\n" +
 	"\aReceive\x12\x1d.logcluster.v1.ReceiveRequest\x1a\x1e.logcluster.v1.ReceiveResponse\x12E\n" +
 	"\x06Settle\x12\x1c.logcluster.v1.SettleRequest\x1a\x1d.logcluster.v1.SettleResponse\x12K\n" +
-	"\bTransact\x12\x1e.logcluster.v1.TransactRequest\x1a\x1f.logcluster.v1.TransactResponse\x12J\n" +
-	"\vCreateTopic\x12!.logcluster.v1.CreateTopicRequest\x1a\x18.logcluster.v1.TopicInfo\x12N\n" +
-	"\rDescribeTopic\x12#.logcluster.v1.DescribeTopicRequest\x1a\x18.logcluster.v1.TopicInfo\x12T\n" +
+	"\bTransact\x12\x1e.logcluster.v1.TransactRequest\x1a\x1f.logcluster.v1.TransactResponse\x12T\n" +
+	"\vCreateTopic\x12!.logcluster.v1.CreateTopicRequest\x1a\".logcluster.v1.CreateTopicResponse\x12Z\n" +
+	"\rDescribeTopic\x12#.logcluster.v1.DescribeTopicRequest\x1a$.logcluster.v1.DescribeTopicResponse\x12T\n" +
 	"\vDescribeLag\x12!.logcluster.v1.DescribeLagRequest\x1a\".logcluster.v1.DescribeLagResponseB\xa4\x01\n" +
 	"\x11com.logcluster.v1B\x0eMessagingProtoP\x01Z*logcluster.example/clients/go/logclusterv1\xa2\x02\x03LXX\xaa\x02\rLogcluster.V1\xca\x02\rLogcluster\\V1\xe2\x02\x19Logcluster\\V1\\GPBMetadata\xea\x02\x0eLogcluster::V1b\x06proto3"
 
@@ -3057,115 +3149,119 @@ func file_logcluster_v1_messaging_proto_rawDescGZIP() []byte {
 }
 
 var file_logcluster_v1_messaging_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_logcluster_v1_messaging_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_logcluster_v1_messaging_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_logcluster_v1_messaging_proto_goTypes = []any{
-	(BatchOutcome)(0),            // 0: logcluster.v1.BatchOutcome
-	(SettleAction)(0),            // 1: logcluster.v1.SettleAction
-	(TransactOutcome)(0),         // 2: logcluster.v1.TransactOutcome
-	(*OutgoingRecord)(nil),       // 3: logcluster.v1.OutgoingRecord
-	(*OpenProducerRequest)(nil),  // 4: logcluster.v1.OpenProducerRequest
-	(*OpenProducerResponse)(nil), // 5: logcluster.v1.OpenProducerResponse
-	(*TopicLayout)(nil),          // 6: logcluster.v1.TopicLayout
-	(*EncodedRecords)(nil),       // 7: logcluster.v1.EncodedRecords
-	(*SendBatchesRequest)(nil),   // 8: logcluster.v1.SendBatchesRequest
-	(*OutgoingBatch)(nil),        // 9: logcluster.v1.OutgoingBatch
-	(*SendBatchesResponse)(nil),  // 10: logcluster.v1.SendBatchesResponse
-	(*BatchResult)(nil),          // 11: logcluster.v1.BatchResult
-	(*SendRequest)(nil),          // 12: logcluster.v1.SendRequest
-	(*SendResponse)(nil),         // 13: logcluster.v1.SendResponse
-	(*SendFailure)(nil),          // 14: logcluster.v1.SendFailure
-	(*SubscribeRequest)(nil),     // 15: logcluster.v1.SubscribeRequest
-	(*SubscribeOptions)(nil),     // 16: logcluster.v1.SubscribeOptions
-	(*Acknowledgement)(nil),      // 17: logcluster.v1.Acknowledgement
-	(*SubscribeResponse)(nil),    // 18: logcluster.v1.SubscribeResponse
-	(*PartitionRecords)(nil),     // 19: logcluster.v1.PartitionRecords
-	(*ReceiveRequest)(nil),       // 20: logcluster.v1.ReceiveRequest
-	(*WorkerInfo)(nil),           // 21: logcluster.v1.WorkerInfo
-	(*ReceiveResponse)(nil),      // 22: logcluster.v1.ReceiveResponse
-	(*SettleRequest)(nil),        // 23: logcluster.v1.SettleRequest
-	(*ReceiptAction)(nil),        // 24: logcluster.v1.ReceiptAction
-	(*SettleResponse)(nil),       // 25: logcluster.v1.SettleResponse
-	(*TransactRequest)(nil),      // 26: logcluster.v1.TransactRequest
-	(*TopicRecords)(nil),         // 27: logcluster.v1.TopicRecords
-	(*QueueReceipt)(nil),         // 28: logcluster.v1.QueueReceipt
-	(*TransactResponse)(nil),     // 29: logcluster.v1.TransactResponse
-	(*CreateTopicRequest)(nil),   // 30: logcluster.v1.CreateTopicRequest
-	(*DescribeTopicRequest)(nil), // 31: logcluster.v1.DescribeTopicRequest
-	(*TopicInfo)(nil),            // 32: logcluster.v1.TopicInfo
-	(*PartitionInfo)(nil),        // 33: logcluster.v1.PartitionInfo
-	(*DescribeLagRequest)(nil),   // 34: logcluster.v1.DescribeLagRequest
-	(*DescribeLagResponse)(nil),  // 35: logcluster.v1.DescribeLagResponse
-	(*PartitionLag)(nil),         // 36: logcluster.v1.PartitionLag
-	nil,                          // 37: logcluster.v1.CreateTopicRequest.ConfigEntry
-	nil,                          // 38: logcluster.v1.TopicInfo.ConfigEntry
-	(*Header)(nil),               // 39: logcluster.v1.Header
-	(*ErrorDetail)(nil),          // 40: logcluster.v1.ErrorDetail
-	(*StoredRecord)(nil),         // 41: logcluster.v1.StoredRecord
-	(*Record)(nil),               // 42: logcluster.v1.Record
-	(*RecordLease)(nil),          // 43: logcluster.v1.RecordLease
-	(ReceiptOutcome)(0),          // 44: logcluster.v1.ReceiptOutcome
+	(BatchOutcome)(0),             // 0: logcluster.v1.BatchOutcome
+	(SettleAction)(0),             // 1: logcluster.v1.SettleAction
+	(TransactOutcome)(0),          // 2: logcluster.v1.TransactOutcome
+	(*OutgoingRecord)(nil),        // 3: logcluster.v1.OutgoingRecord
+	(*OpenProducerRequest)(nil),   // 4: logcluster.v1.OpenProducerRequest
+	(*OpenProducerResponse)(nil),  // 5: logcluster.v1.OpenProducerResponse
+	(*TopicLayout)(nil),           // 6: logcluster.v1.TopicLayout
+	(*EncodedRecords)(nil),        // 7: logcluster.v1.EncodedRecords
+	(*SendBatchesRequest)(nil),    // 8: logcluster.v1.SendBatchesRequest
+	(*OutgoingBatch)(nil),         // 9: logcluster.v1.OutgoingBatch
+	(*SendBatchesResponse)(nil),   // 10: logcluster.v1.SendBatchesResponse
+	(*BatchResult)(nil),           // 11: logcluster.v1.BatchResult
+	(*SendRequest)(nil),           // 12: logcluster.v1.SendRequest
+	(*SendResponse)(nil),          // 13: logcluster.v1.SendResponse
+	(*SendFailure)(nil),           // 14: logcluster.v1.SendFailure
+	(*SubscribeRequest)(nil),      // 15: logcluster.v1.SubscribeRequest
+	(*SubscribeOptions)(nil),      // 16: logcluster.v1.SubscribeOptions
+	(*Acknowledgement)(nil),       // 17: logcluster.v1.Acknowledgement
+	(*SubscribeResponse)(nil),     // 18: logcluster.v1.SubscribeResponse
+	(*PartitionRecords)(nil),      // 19: logcluster.v1.PartitionRecords
+	(*ReceiveRequest)(nil),        // 20: logcluster.v1.ReceiveRequest
+	(*WorkerInfo)(nil),            // 21: logcluster.v1.WorkerInfo
+	(*ReceiveResponse)(nil),       // 22: logcluster.v1.ReceiveResponse
+	(*SettleRequest)(nil),         // 23: logcluster.v1.SettleRequest
+	(*ReceiptAction)(nil),         // 24: logcluster.v1.ReceiptAction
+	(*SettleResponse)(nil),        // 25: logcluster.v1.SettleResponse
+	(*TransactRequest)(nil),       // 26: logcluster.v1.TransactRequest
+	(*TopicRecords)(nil),          // 27: logcluster.v1.TopicRecords
+	(*QueueReceipt)(nil),          // 28: logcluster.v1.QueueReceipt
+	(*TransactResponse)(nil),      // 29: logcluster.v1.TransactResponse
+	(*CreateTopicRequest)(nil),    // 30: logcluster.v1.CreateTopicRequest
+	(*CreateTopicResponse)(nil),   // 31: logcluster.v1.CreateTopicResponse
+	(*DescribeTopicRequest)(nil),  // 32: logcluster.v1.DescribeTopicRequest
+	(*DescribeTopicResponse)(nil), // 33: logcluster.v1.DescribeTopicResponse
+	(*TopicInfo)(nil),             // 34: logcluster.v1.TopicInfo
+	(*PartitionInfo)(nil),         // 35: logcluster.v1.PartitionInfo
+	(*DescribeLagRequest)(nil),    // 36: logcluster.v1.DescribeLagRequest
+	(*DescribeLagResponse)(nil),   // 37: logcluster.v1.DescribeLagResponse
+	(*PartitionLag)(nil),          // 38: logcluster.v1.PartitionLag
+	nil,                           // 39: logcluster.v1.CreateTopicRequest.ConfigEntry
+	nil,                           // 40: logcluster.v1.TopicInfo.ConfigEntry
+	(*Header)(nil),                // 41: logcluster.v1.Header
+	(*ErrorDetail)(nil),           // 42: logcluster.v1.ErrorDetail
+	(*StoredRecord)(nil),          // 43: logcluster.v1.StoredRecord
+	(*Record)(nil),                // 44: logcluster.v1.Record
+	(*RecordLease)(nil),           // 45: logcluster.v1.RecordLease
+	(ReceiptOutcome)(0),           // 46: logcluster.v1.ReceiptOutcome
 }
 var file_logcluster_v1_messaging_proto_depIdxs = []int32{
-	39, // 0: logcluster.v1.OutgoingRecord.headers:type_name -> logcluster.v1.Header
+	41, // 0: logcluster.v1.OutgoingRecord.headers:type_name -> logcluster.v1.Header
 	6,  // 1: logcluster.v1.OpenProducerResponse.layout:type_name -> logcluster.v1.TopicLayout
 	9,  // 2: logcluster.v1.SendBatchesRequest.batches:type_name -> logcluster.v1.OutgoingBatch
 	7,  // 3: logcluster.v1.OutgoingBatch.records:type_name -> logcluster.v1.EncodedRecords
 	11, // 4: logcluster.v1.SendBatchesResponse.results:type_name -> logcluster.v1.BatchResult
 	6,  // 5: logcluster.v1.SendBatchesResponse.layout:type_name -> logcluster.v1.TopicLayout
 	0,  // 6: logcluster.v1.BatchResult.outcome:type_name -> logcluster.v1.BatchOutcome
-	40, // 7: logcluster.v1.BatchResult.error:type_name -> logcluster.v1.ErrorDetail
-	41, // 8: logcluster.v1.BatchResult.stored:type_name -> logcluster.v1.StoredRecord
+	42, // 7: logcluster.v1.BatchResult.error:type_name -> logcluster.v1.ErrorDetail
+	43, // 8: logcluster.v1.BatchResult.stored:type_name -> logcluster.v1.StoredRecord
 	14, // 9: logcluster.v1.BatchResult.failures:type_name -> logcluster.v1.SendFailure
 	3,  // 10: logcluster.v1.SendRequest.records:type_name -> logcluster.v1.OutgoingRecord
 	14, // 11: logcluster.v1.SendResponse.failures:type_name -> logcluster.v1.SendFailure
-	40, // 12: logcluster.v1.SendFailure.error:type_name -> logcluster.v1.ErrorDetail
+	42, // 12: logcluster.v1.SendFailure.error:type_name -> logcluster.v1.ErrorDetail
 	16, // 13: logcluster.v1.SubscribeRequest.options:type_name -> logcluster.v1.SubscribeOptions
 	17, // 14: logcluster.v1.SubscribeRequest.acknowledgements:type_name -> logcluster.v1.Acknowledgement
 	17, // 15: logcluster.v1.SubscribeResponse.positions:type_name -> logcluster.v1.Acknowledgement
 	19, // 16: logcluster.v1.SubscribeResponse.partitions:type_name -> logcluster.v1.PartitionRecords
-	42, // 17: logcluster.v1.PartitionRecords.records:type_name -> logcluster.v1.Record
+	44, // 17: logcluster.v1.PartitionRecords.records:type_name -> logcluster.v1.Record
 	7,  // 18: logcluster.v1.PartitionRecords.batches:type_name -> logcluster.v1.EncodedRecords
 	21, // 19: logcluster.v1.ReceiveRequest.worker:type_name -> logcluster.v1.WorkerInfo
-	43, // 20: logcluster.v1.ReceiveResponse.leases:type_name -> logcluster.v1.RecordLease
+	45, // 20: logcluster.v1.ReceiveResponse.leases:type_name -> logcluster.v1.RecordLease
 	24, // 21: logcluster.v1.SettleRequest.actions:type_name -> logcluster.v1.ReceiptAction
 	21, // 22: logcluster.v1.SettleRequest.worker:type_name -> logcluster.v1.WorkerInfo
 	1,  // 23: logcluster.v1.ReceiptAction.action:type_name -> logcluster.v1.SettleAction
-	44, // 24: logcluster.v1.SettleResponse.outcomes:type_name -> logcluster.v1.ReceiptOutcome
+	46, // 24: logcluster.v1.SettleResponse.outcomes:type_name -> logcluster.v1.ReceiptOutcome
 	27, // 25: logcluster.v1.TransactRequest.outputs:type_name -> logcluster.v1.TopicRecords
 	17, // 26: logcluster.v1.TransactRequest.acknowledgements:type_name -> logcluster.v1.Acknowledgement
 	28, // 27: logcluster.v1.TransactRequest.receipts:type_name -> logcluster.v1.QueueReceipt
 	3,  // 28: logcluster.v1.TopicRecords.records:type_name -> logcluster.v1.OutgoingRecord
 	2,  // 29: logcluster.v1.TransactResponse.outcome:type_name -> logcluster.v1.TransactOutcome
-	40, // 30: logcluster.v1.TransactResponse.error:type_name -> logcluster.v1.ErrorDetail
-	37, // 31: logcluster.v1.CreateTopicRequest.config:type_name -> logcluster.v1.CreateTopicRequest.ConfigEntry
-	33, // 32: logcluster.v1.TopicInfo.partitions:type_name -> logcluster.v1.PartitionInfo
-	38, // 33: logcluster.v1.TopicInfo.config:type_name -> logcluster.v1.TopicInfo.ConfigEntry
-	36, // 34: logcluster.v1.DescribeLagResponse.partitions:type_name -> logcluster.v1.PartitionLag
-	4,  // 35: logcluster.v1.MessagingService.OpenProducer:input_type -> logcluster.v1.OpenProducerRequest
-	12, // 36: logcluster.v1.MessagingService.Send:input_type -> logcluster.v1.SendRequest
-	8,  // 37: logcluster.v1.MessagingService.SendBatches:input_type -> logcluster.v1.SendBatchesRequest
-	15, // 38: logcluster.v1.MessagingService.Subscribe:input_type -> logcluster.v1.SubscribeRequest
-	20, // 39: logcluster.v1.MessagingService.Receive:input_type -> logcluster.v1.ReceiveRequest
-	23, // 40: logcluster.v1.MessagingService.Settle:input_type -> logcluster.v1.SettleRequest
-	26, // 41: logcluster.v1.MessagingService.Transact:input_type -> logcluster.v1.TransactRequest
-	30, // 42: logcluster.v1.MessagingService.CreateTopic:input_type -> logcluster.v1.CreateTopicRequest
-	31, // 43: logcluster.v1.MessagingService.DescribeTopic:input_type -> logcluster.v1.DescribeTopicRequest
-	34, // 44: logcluster.v1.MessagingService.DescribeLag:input_type -> logcluster.v1.DescribeLagRequest
-	5,  // 45: logcluster.v1.MessagingService.OpenProducer:output_type -> logcluster.v1.OpenProducerResponse
-	13, // 46: logcluster.v1.MessagingService.Send:output_type -> logcluster.v1.SendResponse
-	10, // 47: logcluster.v1.MessagingService.SendBatches:output_type -> logcluster.v1.SendBatchesResponse
-	18, // 48: logcluster.v1.MessagingService.Subscribe:output_type -> logcluster.v1.SubscribeResponse
-	22, // 49: logcluster.v1.MessagingService.Receive:output_type -> logcluster.v1.ReceiveResponse
-	25, // 50: logcluster.v1.MessagingService.Settle:output_type -> logcluster.v1.SettleResponse
-	29, // 51: logcluster.v1.MessagingService.Transact:output_type -> logcluster.v1.TransactResponse
-	32, // 52: logcluster.v1.MessagingService.CreateTopic:output_type -> logcluster.v1.TopicInfo
-	32, // 53: logcluster.v1.MessagingService.DescribeTopic:output_type -> logcluster.v1.TopicInfo
-	35, // 54: logcluster.v1.MessagingService.DescribeLag:output_type -> logcluster.v1.DescribeLagResponse
-	45, // [45:55] is the sub-list for method output_type
-	35, // [35:45] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	42, // 30: logcluster.v1.TransactResponse.error:type_name -> logcluster.v1.ErrorDetail
+	39, // 31: logcluster.v1.CreateTopicRequest.config:type_name -> logcluster.v1.CreateTopicRequest.ConfigEntry
+	34, // 32: logcluster.v1.CreateTopicResponse.topic:type_name -> logcluster.v1.TopicInfo
+	34, // 33: logcluster.v1.DescribeTopicResponse.topic:type_name -> logcluster.v1.TopicInfo
+	35, // 34: logcluster.v1.TopicInfo.partitions:type_name -> logcluster.v1.PartitionInfo
+	40, // 35: logcluster.v1.TopicInfo.config:type_name -> logcluster.v1.TopicInfo.ConfigEntry
+	38, // 36: logcluster.v1.DescribeLagResponse.partitions:type_name -> logcluster.v1.PartitionLag
+	4,  // 37: logcluster.v1.MessagingService.OpenProducer:input_type -> logcluster.v1.OpenProducerRequest
+	12, // 38: logcluster.v1.MessagingService.Send:input_type -> logcluster.v1.SendRequest
+	8,  // 39: logcluster.v1.MessagingService.SendBatches:input_type -> logcluster.v1.SendBatchesRequest
+	15, // 40: logcluster.v1.MessagingService.Subscribe:input_type -> logcluster.v1.SubscribeRequest
+	20, // 41: logcluster.v1.MessagingService.Receive:input_type -> logcluster.v1.ReceiveRequest
+	23, // 42: logcluster.v1.MessagingService.Settle:input_type -> logcluster.v1.SettleRequest
+	26, // 43: logcluster.v1.MessagingService.Transact:input_type -> logcluster.v1.TransactRequest
+	30, // 44: logcluster.v1.MessagingService.CreateTopic:input_type -> logcluster.v1.CreateTopicRequest
+	32, // 45: logcluster.v1.MessagingService.DescribeTopic:input_type -> logcluster.v1.DescribeTopicRequest
+	36, // 46: logcluster.v1.MessagingService.DescribeLag:input_type -> logcluster.v1.DescribeLagRequest
+	5,  // 47: logcluster.v1.MessagingService.OpenProducer:output_type -> logcluster.v1.OpenProducerResponse
+	13, // 48: logcluster.v1.MessagingService.Send:output_type -> logcluster.v1.SendResponse
+	10, // 49: logcluster.v1.MessagingService.SendBatches:output_type -> logcluster.v1.SendBatchesResponse
+	18, // 50: logcluster.v1.MessagingService.Subscribe:output_type -> logcluster.v1.SubscribeResponse
+	22, // 51: logcluster.v1.MessagingService.Receive:output_type -> logcluster.v1.ReceiveResponse
+	25, // 52: logcluster.v1.MessagingService.Settle:output_type -> logcluster.v1.SettleResponse
+	29, // 53: logcluster.v1.MessagingService.Transact:output_type -> logcluster.v1.TransactResponse
+	31, // 54: logcluster.v1.MessagingService.CreateTopic:output_type -> logcluster.v1.CreateTopicResponse
+	33, // 55: logcluster.v1.MessagingService.DescribeTopic:output_type -> logcluster.v1.DescribeTopicResponse
+	37, // 56: logcluster.v1.MessagingService.DescribeLag:output_type -> logcluster.v1.DescribeLagResponse
+	47, // [47:57] is the sub-list for method output_type
+	37, // [37:47] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_logcluster_v1_messaging_proto_init() }
@@ -3184,14 +3280,14 @@ func file_logcluster_v1_messaging_proto_init() {
 		(*SubscribeOptions_Offset)(nil),
 	}
 	file_logcluster_v1_messaging_proto_msgTypes[21].OneofWrappers = []any{}
-	file_logcluster_v1_messaging_proto_msgTypes[30].OneofWrappers = []any{}
+	file_logcluster_v1_messaging_proto_msgTypes[32].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logcluster_v1_messaging_proto_rawDesc), len(file_logcluster_v1_messaging_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   36,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -63,8 +63,8 @@ type MessagingServiceClient interface {
 	// Safe to retry with `is_retry`.
 	Transact(ctx context.Context, in *TransactRequest, opts ...grpc.CallOption) (*TransactResponse, error)
 	// Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`.
-	CreateTopic(ctx context.Context, in *CreateTopicRequest, opts ...grpc.CallOption) (*TopicInfo, error)
-	DescribeTopic(ctx context.Context, in *DescribeTopicRequest, opts ...grpc.CallOption) (*TopicInfo, error)
+	CreateTopic(ctx context.Context, in *CreateTopicRequest, opts ...grpc.CallOption) (*CreateTopicResponse, error)
+	DescribeTopic(ctx context.Context, in *DescribeTopicRequest, opts ...grpc.CallOption) (*DescribeTopicResponse, error)
 	// Reports how far a consumer group or a queue is behind.
 	DescribeLag(ctx context.Context, in *DescribeLagRequest, opts ...grpc.CallOption) (*DescribeLagResponse, error)
 }
@@ -150,9 +150,9 @@ func (c *messagingServiceClient) Transact(ctx context.Context, in *TransactReque
 	return out, nil
 }
 
-func (c *messagingServiceClient) CreateTopic(ctx context.Context, in *CreateTopicRequest, opts ...grpc.CallOption) (*TopicInfo, error) {
+func (c *messagingServiceClient) CreateTopic(ctx context.Context, in *CreateTopicRequest, opts ...grpc.CallOption) (*CreateTopicResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(TopicInfo)
+	out := new(CreateTopicResponse)
 	err := c.cc.Invoke(ctx, MessagingService_CreateTopic_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
@@ -160,9 +160,9 @@ func (c *messagingServiceClient) CreateTopic(ctx context.Context, in *CreateTopi
 	return out, nil
 }
 
-func (c *messagingServiceClient) DescribeTopic(ctx context.Context, in *DescribeTopicRequest, opts ...grpc.CallOption) (*TopicInfo, error) {
+func (c *messagingServiceClient) DescribeTopic(ctx context.Context, in *DescribeTopicRequest, opts ...grpc.CallOption) (*DescribeTopicResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(TopicInfo)
+	out := new(DescribeTopicResponse)
 	err := c.cc.Invoke(ctx, MessagingService_DescribeTopic_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
@@ -212,8 +212,8 @@ type MessagingServiceServer interface {
 	// Safe to retry with `is_retry`.
 	Transact(context.Context, *TransactRequest) (*TransactResponse, error)
 	// Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`.
-	CreateTopic(context.Context, *CreateTopicRequest) (*TopicInfo, error)
-	DescribeTopic(context.Context, *DescribeTopicRequest) (*TopicInfo, error)
+	CreateTopic(context.Context, *CreateTopicRequest) (*CreateTopicResponse, error)
+	DescribeTopic(context.Context, *DescribeTopicRequest) (*DescribeTopicResponse, error)
 	// Reports how far a consumer group or a queue is behind.
 	DescribeLag(context.Context, *DescribeLagRequest) (*DescribeLagResponse, error)
 	mustEmbedUnimplementedMessagingServiceServer()
@@ -247,10 +247,10 @@ func (UnimplementedMessagingServiceServer) Settle(context.Context, *SettleReques
 func (UnimplementedMessagingServiceServer) Transact(context.Context, *TransactRequest) (*TransactResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Transact not implemented")
 }
-func (UnimplementedMessagingServiceServer) CreateTopic(context.Context, *CreateTopicRequest) (*TopicInfo, error) {
+func (UnimplementedMessagingServiceServer) CreateTopic(context.Context, *CreateTopicRequest) (*CreateTopicResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateTopic not implemented")
 }
-func (UnimplementedMessagingServiceServer) DescribeTopic(context.Context, *DescribeTopicRequest) (*TopicInfo, error) {
+func (UnimplementedMessagingServiceServer) DescribeTopic(context.Context, *DescribeTopicRequest) (*DescribeTopicResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DescribeTopic not implemented")
 }
 func (UnimplementedMessagingServiceServer) DescribeLag(context.Context, *DescribeLagRequest) (*DescribeLagResponse, error) {

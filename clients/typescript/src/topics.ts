@@ -61,7 +61,8 @@ export async function lag(connection: Connection, group: string, { signal }: Abo
   return (await connection.call(Messaging.describeLag, () => ({ group }), { signal })).partitions;
 }
 
-function toTopic({ name, partitions, config }: wire.TopicInfo): TopicInfo {
+function toTopic({ topic }: wire.DescribeTopicResponse): TopicInfo {
+  const { name, partitions, config } = topic!;
   const convert = ({ partition, leaderId, replicaIds, inSyncReplicaIds }: wire.PartitionInfo) => {
     return { partition, leader: leaderId ?? null, replicas: replicaIds, inSync: inSyncReplicaIds };
   };

@@ -163,7 +163,9 @@ export class FakeBroker implements AsyncDisposable {
     layout: this.layout,
     results: batches.map((batch) => this.resultOf(batch)),
   }));
-  readonly createTopic = new Method(this.#changed, wire.TopicInfo, ({ name }: wire.CreateTopicRequest) => ({ name }));
+  readonly createTopic = new Method(this.#changed, wire.CreateTopicResponse, ({ name }: wire.CreateTopicRequest) => ({
+    topic: { name },
+  }));
   readonly receive = new Method(this.#changed, wire.ReceiveResponse, (_: wire.ReceiveRequest) => never());
   readonly settle = new Method(this.#changed, wire.SettleResponse, ({ actions }: wire.SettleRequest) => ({
     outcomes: actions.map(() => ReceiptOutcome.RECEIPT_OUTCOME_DONE),

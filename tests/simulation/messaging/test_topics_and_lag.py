@@ -13,11 +13,11 @@ from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 
 
 async def create(client, name="new", **fields):
-    return await client.attempt("CreateTopic", pb.CreateTopicRequest(name=name, **fields), 5_000)
+    return (await client.attempt("CreateTopic", pb.CreateTopicRequest(name=name, **fields), 5_000)).topic
 
 
 async def describe(client, name="t"):
-    return await client.attempt("DescribeTopic", pb.DescribeTopicRequest(name=name), 5_000)
+    return (await client.attempt("DescribeTopic", pb.DescribeTopicRequest(name=name), 5_000)).topic
 
 
 async def lags(client, group):

@@ -62,12 +62,12 @@ class MessagingServiceStub:
         self.CreateTopic = channel.unary_unary(
                 '/logcluster.v1.MessagingService/CreateTopic',
                 request_serializer=logcluster_dot_v1_dot_messaging__pb2.CreateTopicRequest.SerializeToString,
-                response_deserializer=logcluster_dot_v1_dot_messaging__pb2.TopicInfo.FromString,
+                response_deserializer=logcluster_dot_v1_dot_messaging__pb2.CreateTopicResponse.FromString,
                 _registered_method=True)
         self.DescribeTopic = channel.unary_unary(
                 '/logcluster.v1.MessagingService/DescribeTopic',
                 request_serializer=logcluster_dot_v1_dot_messaging__pb2.DescribeTopicRequest.SerializeToString,
-                response_deserializer=logcluster_dot_v1_dot_messaging__pb2.TopicInfo.FromString,
+                response_deserializer=logcluster_dot_v1_dot_messaging__pb2.DescribeTopicResponse.FromString,
                 _registered_method=True)
         self.DescribeLag = channel.unary_unary(
                 '/logcluster.v1.MessagingService/DescribeLag',
@@ -201,12 +201,12 @@ def add_MessagingServiceServicer_to_server(servicer, server):
             'CreateTopic': grpc.unary_unary_rpc_method_handler(
                     servicer.CreateTopic,
                     request_deserializer=logcluster_dot_v1_dot_messaging__pb2.CreateTopicRequest.FromString,
-                    response_serializer=logcluster_dot_v1_dot_messaging__pb2.TopicInfo.SerializeToString,
+                    response_serializer=logcluster_dot_v1_dot_messaging__pb2.CreateTopicResponse.SerializeToString,
             ),
             'DescribeTopic': grpc.unary_unary_rpc_method_handler(
                     servicer.DescribeTopic,
                     request_deserializer=logcluster_dot_v1_dot_messaging__pb2.DescribeTopicRequest.FromString,
-                    response_serializer=logcluster_dot_v1_dot_messaging__pb2.TopicInfo.SerializeToString,
+                    response_serializer=logcluster_dot_v1_dot_messaging__pb2.DescribeTopicResponse.SerializeToString,
             ),
             'DescribeLag': grpc.unary_unary_rpc_method_handler(
                     servicer.DescribeLag,
@@ -437,7 +437,7 @@ class MessagingService:
             target,
             '/logcluster.v1.MessagingService/CreateTopic',
             logcluster_dot_v1_dot_messaging__pb2.CreateTopicRequest.SerializeToString,
-            logcluster_dot_v1_dot_messaging__pb2.TopicInfo.FromString,
+            logcluster_dot_v1_dot_messaging__pb2.CreateTopicResponse.FromString,
             options,
             channel_credentials,
             insecure,
@@ -464,7 +464,7 @@ class MessagingService:
             target,
             '/logcluster.v1.MessagingService/DescribeTopic',
             logcluster_dot_v1_dot_messaging__pb2.DescribeTopicRequest.SerializeToString,
-            logcluster_dot_v1_dot_messaging__pb2.TopicInfo.FromString,
+            logcluster_dot_v1_dot_messaging__pb2.DescribeTopicResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -61,9 +61,9 @@ class MessagingServiceStub:
     """Writes records and acknowledges inputs: all of them, or none. A token has one call in flight.
     Safe to retry with `is_retry`.
     """
-    CreateTopic: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.CreateTopicRequest, _messaging_pb2.TopicInfo]
+    CreateTopic: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.CreateTopicRequest, _messaging_pb2.CreateTopicResponse]
     """Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`."""
-    DescribeTopic: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.DescribeTopicRequest, _messaging_pb2.TopicInfo]
+    DescribeTopic: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.DescribeTopicRequest, _messaging_pb2.DescribeTopicResponse]
     DescribeLag: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.DescribeLagRequest, _messaging_pb2.DescribeLagResponse]
     """Reports how far a consumer group or a queue is behind."""
 
@@ -102,9 +102,9 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     """Writes records and acknowledges inputs: all of them, or none. A token has one call in flight.
     Safe to retry with `is_retry`.
     """
-    CreateTopic: _aio.UnaryUnaryMultiCallable[_messaging_pb2.CreateTopicRequest, _messaging_pb2.TopicInfo]  # type: ignore[assignment]
+    CreateTopic: _aio.UnaryUnaryMultiCallable[_messaging_pb2.CreateTopicRequest, _messaging_pb2.CreateTopicResponse]  # type: ignore[assignment]
     """Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`."""
-    DescribeTopic: _aio.UnaryUnaryMultiCallable[_messaging_pb2.DescribeTopicRequest, _messaging_pb2.TopicInfo]  # type: ignore[assignment]
+    DescribeTopic: _aio.UnaryUnaryMultiCallable[_messaging_pb2.DescribeTopicRequest, _messaging_pb2.DescribeTopicResponse]  # type: ignore[assignment]
     DescribeLag: _aio.UnaryUnaryMultiCallable[_messaging_pb2.DescribeLagRequest, _messaging_pb2.DescribeLagResponse]  # type: ignore[assignment]
     """Reports how far a consumer group or a queue is behind."""
 
@@ -188,7 +188,7 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _messaging_pb2.CreateTopicRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_messaging_pb2.TopicInfo, _abc.Awaitable[_messaging_pb2.TopicInfo]]:
+    ) -> _typing.Union[_messaging_pb2.CreateTopicResponse, _abc.Awaitable[_messaging_pb2.CreateTopicResponse]]:
         """Creates a topic, and returns when it accepts records. Safe to retry with `is_retry`."""
 
     @_abc_1.abstractmethod
@@ -196,7 +196,7 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _messaging_pb2.DescribeTopicRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_messaging_pb2.TopicInfo, _abc.Awaitable[_messaging_pb2.TopicInfo]]: ...
+    ) -> _typing.Union[_messaging_pb2.DescribeTopicResponse, _abc.Awaitable[_messaging_pb2.DescribeTopicResponse]]: ...
 
     @_abc_1.abstractmethod
     def DescribeLag(

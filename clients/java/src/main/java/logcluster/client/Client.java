@@ -147,13 +147,15 @@ public final class Client implements AutoCloseable {
     var request = CreateTopicRequest.newBuilder().setName(name);
     configure.accept(request);
     var retry = retry();
-    return retry.call(getCreateTopicMethod(), () -> request.setIsRetry(retry.uncertain).build());
+    return retry
+        .call(getCreateTopicMethod(), () -> request.setIsRetry(retry.uncertain).build())
+        .getTopic();
   }
 
   /** Returns a topic's partitions and settings. */
   public TopicInfo describeTopic(String name) {
     var request = DescribeTopicRequest.newBuilder().setName(name);
-    return retry().call(getDescribeTopicMethod(), request::build);
+    return retry().call(getDescribeTopicMethod(), request::build).getTopic();
   }
 
   /** Returns how far a consumer group or a queue is behind in each partition. */

@@ -32,6 +32,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
@@ -185,7 +186,11 @@ abstract class FakeBroker {
   @SuppressWarnings("unchecked")
   <Q, R> Call<Q, R> take(MethodDescriptor<Q, R> method) throws InterruptedException {
     var call = (Call<Q, R>) calls.get(method).take();
-    call.request = call.later.take();
+    while ((call.request = call.later.poll(10, TimeUnit.MILLISECONDS)) == null) {
+      if (call.cancelled.isDone() && call.later.isEmpty()) {
+        return take(method); // it has ended before its first message
+      }
+    }
     return call;
   }
 
