@@ -111,15 +111,35 @@ async def test_closing_commits_nothing_past_a_failed_output(scene):
 
 
 @scenario
-async def test_a_failed_output_retries_its_own_job_and_no_other(scene):
+async def test_a_failed_output_counts_against_its_own_job_and_only_repeats_the_others(scene):
+    """A handler may send for another one, for example through a shared buffer."""
     await scene.create(b"bad", b"good")
     producer, worker = await scene.small_output(), await scene.worker(concurrency=2)
+    await scene.python.admin.alter_group_config(scene.name, {"queue.retry.backoff.ms": 600_000})
     jobs = await start_tasks(worker, 2)
     await producer.ask("send", records=outgoing(TOO_LARGE), wait=False, **{"as": jobs[b"bad"].id})
-    await jobs[b"good"].ask("finish")
+    for value in (b"good", b"bad"):
+        await jobs[value].ask("finish")
+    await (await start_tasks(worker, 1))[b"good"].ask("finish")
     await eventually(scene.depth, 1)
-    await jobs[b"bad"].ask("finish")
-    await take(worker, b"bad", 2)
+    assert await is_waiting(worker.start("take"))
+
+
+@scenario
+async def test_a_failed_output_of_one_task_repeats_the_others_without_an_error(scene):
+    await scene.create()
+    await write_keyed(scene, b"a", b"b")
+    producer, member = await scene.small_output(), await scene.member()
+    processing = await member.open("process", concurrency=2)
+    tasks = await start_tasks(processing, 2)
+    await producer.ask("send", records=outgoing(TOO_LARGE), wait=False, **{"as": tasks[b"b"].id})
+    await tasks[b"a"].ask("finish")
+    repeated = (await start_tasks(processing, 1))[b"a"]
+    assert await scene.committed() == 0
+    await repeated.ask("finish")
+    await eventually(scene.committed, 1)
+    await tasks[b"b"].ask("finish")
+    assert (await error_of(processing.ask("take")))["name"] == "MessageTooLarge"
 
 
 @scenario
