@@ -72,7 +72,7 @@ type Client struct {
 	slots      chan struct{} // holds a value for each unary call in flight
 	warned     atomic.Pointer[time.Time]
 	idleTokens chan []byte // for transactions
-	sends      sendLog     // those that belong to no running handler
+	sends      sendLog
 
 	mu sync.Mutex
 	// The closers, of type func() error. Readers are workers and subscriptions.

@@ -28,7 +28,8 @@ type jobQueue interface {
 	extend(context.Context, time.Duration) error
 }
 
-// Ack finishes the job, once the sends that it waits for are stored.
+// Ack finishes the job, once the sends that it waits for are stored. If another handler's send has
+// failed, it returns the job to the queue instead, and fails with [ErrLeaseExpired].
 func (j *Job[T]) Ack(ctx context.Context) error {
 	return j.queue.settle(ctx, &pb.ReceiptAction{Action: pb.SettleAction_SETTLE_ACTION_ACKNOWLEDGE})
 }
@@ -47,7 +48,7 @@ func (j *Job[T]) Reject(ctx context.Context, reason string) error {
 }
 
 // Transact writes the outputs and finishes the job atomically. It returns false without an error
-// if the lease is lost.
+// if the lease is lost, or the job has been returned to the queue as by [Job.Ack].
 func (j *Job[T]) Transact(ctx context.Context, outputs ...Output) (committed bool, err error) {
 	return j.queue.transact(ctx, outputs)
 }

@@ -48,7 +48,7 @@ func (l *lease) size() int { return len(l.Record.GetKey()) + len(l.Record.GetVal
 func (l *lease) settle(ctx context.Context, action *pb.ReceiptAction) error {
 	return l.decide(func(outputs outputs) error {
 		if action.Action == pb.SettleAction_SETTLE_ACTION_ACKNOWLEDGE {
-			if err := outputs.wait(ctx); err != nil {
+			if err := l.awaitOutputs(ctx, outputs); err != nil {
 				return err
 			}
 		}
@@ -60,17 +60,27 @@ func (l *lease) transact(ctx context.Context, results []Output) (committed bool,
 	w := l.worker
 	request := &pb.TransactRequest{Receipts: []*pb.QueueReceipt{{Group: w.config.Group, Topic: w.config.Topic, Receipt: l.Receipt}}}
 	err = l.decide(func(outputs outputs) error {
-		if err := outputs.wait(ctx); err != nil {
+		if err := l.awaitOutputs(ctx, outputs); err != nil {
 			return err
 		} else if committed, err = w.client.transact(ctx, request, results); !committed {
 			return cmp.Or[error](err, errLeaseExpired)
 		}
 		return nil
 	})
-	if err == errLeaseExpired {
+	if err == errLeaseExpired || err == errOthersSend {
 		return false, nil
 	}
 	return committed, err
+}
+
+// awaitOutputs releases the job if another handler's send has failed.
+func (l *lease) awaitOutputs(ctx context.Context, outputs outputs) error {
+	err := outputs.wait(ctx)
+	if err != errOthersSend {
+		return err
+	}
+	release := &pb.ReceiptAction{Action: pb.SettleAction_SETTLE_ACTION_RELEASE}
+	return cmp.Or(l.submitAndWait(ctx, release, func(error) {}), err)
 }
 
 func (l *lease) extend(ctx context.Context, d time.Duration) error {
@@ -97,11 +107,11 @@ func (l *lease) decide(store func(outputs) error) error {
 	}
 	l.decided = true
 	outputs := l.outputs
-	w.client.sends.end(&outputs.shared)
+	w.client.sends.end(&outputs.sends)
 	w.mu.Unlock()
 	err := store(outputs)
 	w.mu.Lock()
-	if l.decided, l.failure = err == nil, err; l.decided {
+	if l.decided, l.failure = err == nil || err == errOthersSend, err; l.decided {
 		l.ended = true
 	} else if l.ended {
 		l.cancel(errLeaseExpired)
@@ -184,7 +194,7 @@ func (l *lease) conclude(action *pb.ReceiptAction) {
 		l.finish(action)
 		return
 	}
-	w.client.sends.end(&l.outputs.shared)
+	w.client.sends.end(&l.outputs.sends)
 	if pending, err := l.outputs.check(); pending == nil {
 		l.acknowledge(err)
 		return
@@ -198,6 +208,9 @@ func (l *lease) conclude(action *pb.ReceiptAction) {
 func (l *lease) acknowledge(sendErr error) {
 	if sendErr == nil {
 		l.finish(&pb.ReceiptAction{Action: pb.SettleAction_SETTLE_ACTION_ACKNOWLEDGE})
+		return
+	} else if sendErr == errOthersSend {
+		l.release()
 		return
 	}
 	l.warn("logcluster: job failed, because a send has", sendErr)

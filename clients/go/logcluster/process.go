@@ -1,6 +1,7 @@
 package logcluster
 
 import (
+	"bytes"
 	"cmp"
 	"container/heap"
 	"context"
@@ -31,9 +32,10 @@ type ProcessConfig[T any] struct {
 // returns nil. Messages with the same topic, partition and key run one after the other, in order.
 // Others run concurrently.
 //
-// A message is acknowledged when its handler returns nil and its sends are stored. An error or panic
-// that is not retried, an undecodable message and a failed send end Process with that error. The
-// message is then delivered again.
+// A message is acknowledged when its handler returns nil and the sends that the client has made
+// meanwhile are stored. An error or panic that is not retried, an undecodable message and a failed send
+// end Process with that error. The message is then delivered again. If the failed send had another
+// handler's context, the handler is only called again, which counts as no attempt.
 //
 // Before it returns, Process waits for the running handlers, so a handler must not call Close. Their
 // contexts have the values of ctx, but are cancelled only by the time limit or [Client.Shutdown].
@@ -88,6 +90,12 @@ type task struct {
 
 func (t *task) recordKey() recordKey { return recordKey{t.track.topicPartition, string(t.key)} }
 
+// giveBack gives up a queued task, with the later records of its key.
+func (t *task) giveBack() {
+	i, _ := t.track.search(t.offset)
+	t.track.giveBack(i)
+}
+
 // A taskHeap yields the oldest task, which keeps the unacknowledged part of each partition short.
 type taskHeap []*task
 
@@ -116,7 +124,6 @@ type processor struct {
 	runnable taskHeap
 	keys     map[recordKey][]*task // for each key with a runnable, running or retried task: those that follow it
 	retries  map[*task]*time.Timer
-	count    uint64
 	gapsEnd  time.Time // zero unless gaps are being filled
 	stopping bool
 	failure  error
@@ -162,8 +169,8 @@ func (p *processor) fail(err error) {
 
 func (p *processor) admit() {
 	for d := (delivery{}); !p.stopping && p.take(&d); {
-		p.count++
-		t := &task{d, p.count}
+		p.tasks++
+		t := &task{d, p.tasks}
 		if t.key != nil {
 			key := t.recordKey()
 			following, isTaken := p.keys[key]
@@ -203,6 +210,7 @@ func (p *processor) dispatch() {
 		} else {
 			ctx, cancel := context.WithCancelCause(p.handlers)
 			ctx, outputs := p.client.startHandler(ctx)
+			outputs.own.task = t
 			p.handOut(t.holding, outputs)
 			p.slots.running++
 			go p.attempt(ctx, cancel, t, t.delivery, outputs.own)
@@ -211,7 +219,7 @@ func (p *processor) dispatch() {
 }
 
 // attempt runs a handler. It does not hold the lock.
-func (p *processor) attempt(ctx context.Context, cancel context.CancelCauseFunc, t *task, d delivery, own *handlerSends) {
+func (p *processor) attempt(ctx context.Context, cancel context.CancelCauseFunc, t *task, d delivery, own *owner) {
 	var limit *time.Timer
 	concluded := make(chan struct{})
 	if p.timeLimit > 0 {
@@ -223,7 +231,7 @@ func (p *processor) attempt(ctx context.Context, cancel context.CancelCauseFunc,
 		})
 	}
 	protect(func() error { return p.handle(ctx, d) }, func(err error) {
-		own.close()
+		own.returned.Store(true)
 		if limit == nil || limit.Stop() {
 			err = cmp.Or(err, context.Cause(ctx))
 			cancel(nil)
@@ -271,13 +279,8 @@ func (p *processor) conclude(t *task, d delivery, err error, isAbandoned bool) {
 func (p *processor) postpone(t *task, mayRetry bool) {
 	t.holding = t.track.renew(t.holding, queued)
 	t.retries++
-	// Until this stream delivers the partition, it may belong to another member.
-	isAssigned := t.source.stream == p.stream || slices.ContainsFunc(t.track.held, func(h *holding) bool {
-		return h.source.stream == p.stream
-	})
-	if !mayRetry || p.stopping || p.recalled || !isAssigned {
-		i, _ := t.track.search(t.offset)
-		t.track.giveBack(i) // with the later records of its key
+	if !mayRetry || !p.mayRunAgain(t) {
+		t.giveBack()
 		p.releaseKey(t)
 		return
 	}
@@ -291,6 +294,40 @@ func (p *processor) postpone(t *task, mayRetry bool) {
 			p.dispatch()
 		}
 	})
+}
+
+func (p *processor) mayRunAgain(t *task) bool {
+	// Until this stream delivers the partition, it may belong to another member.
+	isAssigned := t.source.stream == p.stream || slices.ContainsFunc(t.track.held, func(h *holding) bool {
+		return h.source.stream == p.stream
+	})
+	return isAssigned && !p.stopping && !p.recalled
+}
+
+// repeat queues a finished record again, ahead of the later ones of its key that have not started.
+func (p *processor) repeat(h *holding) {
+	t := new(*h.outputs.own.task) // a copy, because a handler that has called Ack may still be running
+	if t.holding = h.track.renew(h, queued); !p.mayRunAgain(t) {
+		t.giveBack()
+		return
+	}
+	key := t.recordKey()
+	following, isTaken := p.keys[key]
+	if t.key == nil || !isTaken {
+		if heap.Push(&p.runnable, t); t.key != nil {
+			p.keys[key] = nil
+		}
+		return
+	}
+	isSuccessor := func(other *task) bool {
+		return other.order > t.order && other.track == t.track && other.key != nil && bytes.Equal(other.key, t.key)
+	}
+	if i := slices.IndexFunc(p.runnable, isSuccessor); i >= 0 {
+		t, p.runnable[i] = p.runnable[i], t
+		heap.Fix(&p.runnable, i)
+	}
+	i, _ := slices.BinarySearchFunc(following, t, func(a, b *task) int { return cmp.Compare(a.order, b.order) })
+	p.keys[key] = slices.Insert(following, i, t)
 }
 
 // dropRetries forgets the waiting retries of tasks that have been given back.

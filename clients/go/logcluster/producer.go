@@ -26,12 +26,13 @@ func NewProducer[T any](ctx context.Context, client *Client, topic string, codec
 // partition, or briefly before it refuses a record for a topic's limits, and ctx applies only to
 // those waits. Each partition stores its records in the order of the calls.
 //
-// With the context of a running handler, the send holds back that handler's acknowledgement.
-// Otherwise, it holds back those of all jobs and messages that the client is processing.
+// The send holds back the acknowledgements of all jobs and messages that the client is processing.
+// With the context of a running handler, its failure is no error for the other handlers: their jobs
+// and messages are only repeated.
 func (p *Producer[T]) Send(ctx context.Context, record Record[T]) *Result {
-	client, result := p.sender.client, &Result{}
-	if own := handlerSendsOf(ctx); own == nil || !own.add(result) {
-		client.sends.add(result)
+	client, result := p.sender.client, &Result{owner: ownerOf(ctx)}
+	if client.sends.add(result); result.owner != nil && result.owner.log != result.log {
+		result.owner.noteRemote(result)
 	}
 	defer func() {
 		if value := recover(); value != nil { // acknowledgements must not wait for this result for ever

@@ -135,10 +135,8 @@ func (s *sender) flush(ctx context.Context) error {
 	if err := s.mu.await(ctx, func() bool { return !s.holds(count) }); err != nil {
 		return err
 	}
-	if own := handlerSendsOf(ctx); own != nil {
-		if failures, isRunning := own.take(s); isRunning {
-			return s.reportToHandler(own, failures)
-		}
+	if own := ownerOf(ctx); own != nil {
+		return s.reportToHandler(own)
 	}
 	s.flushes++
 	if s.reported = s.failed; s.failed > reported {
@@ -364,8 +362,9 @@ func (s *sender) fail(err error, results ...*Result) {
 }
 
 // reportToHandler returns a handler's own failures, which no other flush then reports. Without any,
-// it returns another caller's failure that stops the handler's acknowledgement.
-func (s *sender) reportToHandler(own *handlerSends, failures []*sendFailure) error {
+// it returns a failure without an owner that stops the handler's acknowledgement.
+func (s *sender) reportToHandler(own *owner) error {
+	failures := own.take(s)
 	var cause error
 	for _, failure := range failures {
 		if cause == nil || isUncertain(failure.err) {
@@ -378,7 +377,7 @@ func (s *sender) reportToHandler(own *handlerSends, failures []*sendFailure) err
 	if cause != nil {
 		return s.summary(len(failures), cause)
 	}
-	return own.client.sends.untaken(own.since, s)
+	return own.log.untaken(own.since, s)
 }
 
 func (s *sender) summary(count int, cause error) error {

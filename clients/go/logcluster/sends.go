@@ -15,6 +15,7 @@ type Result struct {
 	// Guarded by the log's lock. A result is linked while it can hold back an acknowledgement. After
 	// that, previous still leads to the earlier ones that can.
 	log            *sendLog
+	owner          *owner // nil if the send had no running handler's context
 	number         uint64
 	previous, next *Result
 	ready          chan struct{} // nil until somebody waits
@@ -88,37 +89,23 @@ func (r *Result) ended() <-chan struct{} {
 }
 
 // A sendLog lists the sends that are pending, or have failed without the application taking the
-// failure. Each running handler has one in its context, and the client has one for all other sends.
+// failure. Each client has one.
 type sendLog struct {
 	sync.Mutex
 	count     atomic.Uint64
 	last      *Result
 	failures  []*Result
 	forgotten *Result // the latest send among the failures that were dropped without being taken
-	closed    bool    // the handler has returned
 }
 
-type sendLogKey struct{}
-
-// add reports whether the log still takes sends.
-func (l *sendLog) add(r *Result) bool {
+func (l *sendLog) add(r *Result) {
 	l.Lock()
 	defer l.Unlock()
-	if l.closed {
-		return false
-	}
 	r.log, r.number, r.previous, r.linked = l, l.count.Add(1), l.last, true
 	if l.last != nil {
 		l.last.next = r
 	}
 	l.last = r
-	return true
-}
-
-func (l *sendLog) close() {
-	l.Lock()
-	defer l.Unlock()
-	l.closed = true
 }
 
 // unlink requires the lock.
@@ -159,6 +146,8 @@ func (l *sendLog) finish(r *Result) {
 	}
 	if r.failure == nil {
 		return
+	} else if r.owner != nil {
+		r.owner.noteFailure(r)
 	}
 	if l.failures = append(l.failures, r); len(l.failures) > maxFailures {
 		oldest := l.failures[0]
@@ -170,24 +159,7 @@ func (l *sendLog) finish(r *Result) {
 	}
 }
 
-// take removes a sender's failures from a running handler's log, and returns them.
-func (l *sendLog) take(s *sender) (taken []*sendFailure, isRunning bool) {
-	l.Lock()
-	defer l.Unlock()
-	if l.closed {
-		return nil, false
-	}
-	l.failures = slices.DeleteFunc(l.failures, func(r *Result) bool {
-		if r.failure.sender == s {
-			taken = append(taken, r.failure)
-			l.unlink(r)
-		}
-		return r.failure.sender == s
-	})
-	return taken, true
-}
-
-// untaken returns the error of a sender's latest failure since the beginning of a span, or nil.
+// untaken returns the error of a sender's latest ownerless failure since a span began, or nil.
 func (l *sendLog) untaken(since span, s *sender) error {
 	l.Lock()
 	defer l.Unlock()
@@ -195,7 +167,7 @@ func (l *sendLog) untaken(since span, s *sender) error {
 		return nil
 	}
 	for r := l.last; r != nil && r.number > since.after; r = r.previous {
-		if r.done && r.failure.sender == s {
+		if r.done && r.owner == nil && r.failure.sender == s {
 			return r.failure.err
 		}
 	}
@@ -222,8 +194,9 @@ func (l *sendLog) end(s *span) {
 	}
 }
 
-// check returns a send of the span that is pending, or else a failure that nobody has taken.
-func (s *span) check() (pending *Result, failure *sendFailure) {
+// check returns a send of the span to wait for, or a failure that nobody has taken, or neither. For a
+// handler's input, the failure is errOthersSend if all of them belong to other handlers.
+func (s *span) check(own *owner) (pending *Result, err error) {
 	if s.last == nil {
 		return nil, nil
 	}
@@ -236,53 +209,121 @@ func (s *span) check() (pending *Result, failure *sendFailure) {
 	switch {
 	case l.forgotten != nil && l.forgotten.number > s.after:
 		s.last = l.forgotten
+		return nil, s.last.failure.err // any of the forgotten ones may be the handler's
 	case s.last == nil || s.last.number <= s.after:
 		s.last = nil
 		return nil, nil
 	case !s.last.done:
 		return s.last, nil
 	}
-	return nil, s.last.failure
+	for r := s.last; r != nil && r.number > s.after; r = r.previous {
+		if own != nil && r.owner != nil && r.owner != own {
+			continue
+		} else if !r.done {
+			return r, nil
+		}
+		return nil, r.failure.err
+	}
+	return nil, errOthersSend
+}
+
+// errOthersSend stops an acknowledgement without counting against its input. The application sees it
+// only from [Job.Ack].
+var errOthersSend = refusal(ErrLeaseExpired, "the job has been returned to its queue, because another handler's send has failed")
+
+// An owner is one call of a handler. It takes the blame for the sends with its context.
+type owner struct {
+	log      *sendLog // its client's
+	since    span     // of that log, when the handler started
+	task     *task    // nil for a job
+	returned atomic.Bool
+
+	mu       sync.Mutex // no other lock is taken under it
+	failures []*Result  // those that its Flush has not reported
+	remote   []span     // from its first to its latest send, for each other client that it has used
+}
+
+type ownerKey struct{}
+
+// startHandler returns the context and the outputs of a handler that starts now.
+func (c *Client) startHandler(ctx context.Context) (context.Context, outputs) {
+	own := &owner{log: &c.sends, since: c.sends.begin()}
+	return context.WithValue(ctx, ownerKey{}, own), outputs{own.since, own}
+}
+
+// ownerOf returns nil unless the context is that of a running handler.
+func ownerOf(ctx context.Context) *owner {
+	if own, ok := ctx.Value(ownerKey{}).(*owner); ok && !own.returned.Load() {
+		return own
+	}
+	return nil
+}
+
+// noteRemote makes the handler's acknowledgement wait for its send through another client.
+func (o *owner) noteRemote(r *Result) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	i := slices.IndexFunc(o.remote, func(s span) bool { return s.last.log == r.log })
+	if i < 0 {
+		i, o.remote = len(o.remote), append(o.remote, span{r.number - 1, r})
+	}
+	s := &o.remote[i]
+	if s.after = min(s.after, r.number-1); s.last.number < r.number {
+		s.last = r
+	}
+}
+
+func (o *owner) remoteSpans() []span {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Clone(o.remote)
+}
+
+func (o *owner) noteFailure(r *Result) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if len(o.failures) < maxFailures {
+		o.failures = append(o.failures, r)
+	}
+}
+
+// take returns the handler's failures of one sender, which then stop no acknowledgement.
+func (o *owner) take(s *sender) (taken []*sendFailure) {
+	l := &s.client.sends
+	l.Lock()
+	defer l.Unlock()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.failures = slices.DeleteFunc(o.failures, func(r *Result) bool {
+		if r.failure.sender == s {
+			taken = append(taken, r.failure)
+			l.unlink(r)
+		}
+		return r.failure.sender == s
+	})
+	return taken
 }
 
 // outputs are the sends for which the acknowledgement of one input waits.
 type outputs struct {
-	shared span
-	own    *handlerSends // nil without a handler
-}
-
-// handlerSends is the log in a handler's context.
-type handlerSends struct {
-	sendLog
-	client *Client
-	since  span // of the client's log, when the handler started
-}
-
-// startHandler returns the context and the outputs of a handler that starts now.
-func (c *Client) startHandler(ctx context.Context) (context.Context, outputs) {
-	own := &handlerSends{client: c, since: c.sends.begin()}
-	return context.WithValue(ctx, sendLogKey{}, own), outputs{own.since, own}
-}
-
-func handlerSendsOf(ctx context.Context) *handlerSends {
-	own, _ := ctx.Value(sendLogKey{}).(*handlerSends)
-	return own
+	sends span
+	own   *owner // nil without a handler
 }
 
 // check returns a send to wait for, or why the input must not be acknowledged, or neither.
 func (o *outputs) check() (*Result, error) {
-	pending, failure := o.shared.check()
-	if failure == nil && o.own != nil {
-		var all span
-		o.own.end(&all)
-		if ownPending, ownFailure := all.check(); ownFailure != nil || pending == nil {
-			pending, failure = ownPending, ownFailure
+	pending, err := o.sends.check(o.own)
+	if o.own == nil || pending != nil || err != nil && err != errOthersSend {
+		return pending, err
+	}
+	for _, remote := range o.own.remoteSpans() {
+		if pending, remoteErr := remote.check(o.own); remoteErr == errOthersSend {
+			err = remoteErr
+		} else if pending != nil || remoteErr != nil {
+			return pending, remoteErr
 		}
 	}
-	if failure != nil {
-		return nil, failure.err
-	}
-	return pending, nil
+	return nil, err
 }
 
 // wait returns nil when the input may be acknowledged.

@@ -103,7 +103,7 @@ func TestAcknowledgementsWaitForOutputs(t *testing.T) {
 		b.expectNone("Transact", time.Second)
 	})
 
-	scenario(t, "a job is retried only for its own failure, unless it has taken it", func(b *broker) {
+	scenario(t, "a job is retried for its own failure, and released for another's", func(b *broker) {
 		p, jobs := b.producer(), b.work(4).jobs
 		p.Send(jobs[0].ctx, invalidRecord)
 		b.is(errorOf(p.Send(jobs[1].ctx, invalidRecord).Wait(ctx)), logcluster.ErrInvalidRecord)
@@ -113,16 +113,78 @@ func TestAcknowledgementsWaitForOutputs(t *testing.T) {
 		jobs[0].finish(nil)
 		b.settle("0 RETRY 0", done)
 		jobs[1].finish(nil)
-		b.settle("1 ACKNOWLEDGE 0", done)
-		for _, j := range jobs[2:] {
-			p.Send(j.ctx, keyed("a"))
-			j.finish(nil)
-		}
+		b.settle("1 RELEASE 0", done)
+		acknowledged := start(func() error { return jobs[2].Ack(ctx) })
+		b.settle("2 RELEASE 0", done)
+		b.is(<-acknowledged, logcluster.ErrLeaseExpired)
+		jobs[2].finish(errFailed)
+		transacted := start(func() error {
+			committed, err := jobs[3].Transact(ctx)
+			b.equal(committed, false)
+			return err
+		})
+		b.settle("3 RELEASE 0", done)
+		b.is(<-transacted, nil)
+		jobs[3].finish(nil)
 		b.expectNone("Settle", time.Millisecond)
-		b.expectSend("0:a").answer(stored(0))
-		b.settle("2 ACKNOWLEDGE 0", done)
-		b.expectSend("0:a@s").answer(failed(diskFull))
-		b.settle("3 RETRY 0", done)
+	})
+
+	scenario(t, "a job waits for another handler's send, whose taken failure harms nobody", func(b *broker) {
+		p, jobs := b.producer(), b.work(2).jobs
+		go p.Send(jobs[0].ctx, keyed("a")).Wait(ctx)
+		jobs[1].finish(nil)
+		b.expectNone("Settle", time.Millisecond)
+		b.expectSend("0:a").answer(failed(diskFull))
+		b.settle("1 ACKNOWLEDGE 0", done)
+	})
+
+	scenario(t, "a job's own failure takes precedence, also if it comes later", func(b *broker) {
+		p, jobs := b.producer(), b.work(2).jobs
+		p.Send(jobs[0].ctx, keyed("a"))
+		p.Send(jobs[1].ctx, invalidRecord)
+		jobs[0].finish(nil)
+		b.expectSend("0:a").answer(failed(diskFull))
+		b.settle("0 RETRY 0", done)
+	})
+
+	scenario(t, "a job waits for its send through another client", func(b *broker) {
+		j := b.work(1).jobs[0]
+		b.client = must(logcluster.Connect(ctx, b.config))
+		defer b.client.Shutdown(cancelled())
+		b.producer().Send(j.ctx, invalidRecord)
+		j.finish(nil)
+		b.settle("0 RETRY 0", done)
+	})
+
+	scenario(t, "Process repeats a message for another handler's failure, ahead of its key", func(b *broker) {
+		p := b.producer()
+		s, f := b.subscribe("a:0", "b:1", "c:2", "a:3", "a:4")
+		r := b.process(s, logcluster.ProcessConfig[int]{Concurrency: 2})
+		p.Send(r.handler(1).ctx, keyed("a"))
+		r.finish(0, nil)
+		b.running(r, 1, 2)
+		b.expectSend("0:a").answer(failed(diskFull))
+		b.equal(f.settled(), int64(-1))
+		r.finish(2, nil)
+		b.running(r, 0, 1)
+		r.finish(0, nil)
+		b.equal(f.settled(), int64(0))
+		b.running(r, 1, 3)
+	})
+
+	scenario(t, "a stopping Process leaves such a message unacknowledged", func(b *broker) {
+		p := b.producer()
+		s, f := b.subscribe("0", "1")
+		r := b.process(s, logcluster.ProcessConfig[int]{Concurrency: 2})
+		result := p.Send(r.handler(1).ctx, invalidRecord)
+		r.stop()
+		synctest.Wait()
+		r.finish(0, nil)
+		b.running(r, 1)
+		b.is(errorOf(result.Wait(ctx)), logcluster.ErrInvalidRecord)
+		r.finish(1, nil)
+		b.is(<-r.result, nil)
+		b.equal(f.settled(), int64(-1))
 	})
 
 	scenario(t, "a send with the context of a finished handler counts for the running ones", func(b *broker) {
@@ -156,8 +218,7 @@ func TestAcknowledgementsWaitForOutputs(t *testing.T) {
 		p.Send(r.handler(1).ctx, invalidRecord)
 		r.finish(1, nil)
 		r.finish(0, nil)
-		synctest.Wait()
 		b.is(<-r.result, logcluster.ErrInvalidRecord)
-		b.equal(f.settled(), int64(0))
+		b.equal(f.settled(), int64(-1))
 	})
 }

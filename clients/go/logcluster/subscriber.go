@@ -1,6 +1,7 @@
 package logcluster
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -34,10 +35,11 @@ type subscriber struct {
 	awaited                      *Result // a send that holds back an acknowledgement
 	sendFailure                  error   // why records were rewound; the application has not been told
 	processor                    *processor
-	isWaiting                    bool // a read waits for records
-	looping, transacting         bool // closing waits for these to end
-	awaitsOpen                   bool // closing also waits for manual acknowledgements
-	mustCommit                   bool // a member of a group has acknowledged something
+	tasks                        uint64 // how many all processors have admitted
+	isWaiting                    bool   // a read waits for records
+	looping, transacting         bool   // closing waits for these to end
+	awaitsOpen                   bool   // closing also waits for manual acknowledgements
+	mustCommit                   bool   // a member of a group has acknowledged something
 	nowMs                        uint32
 	slowest                      slowest
 	accepted, closing, leaving   bool
@@ -144,7 +146,7 @@ func (s *subscriber) finish(h *holding) {
 	}
 	h.state, h.isAcknowledged = finished, true
 	s.noteDuration(h)
-	s.client.sends.end(&h.outputs.shared)
+	s.client.sends.end(&h.outputs.sends)
 	if t := h.track; t.held[0] == h {
 		s.advance(t)
 	} else if _, err := h.outputs.check(); err != nil {
@@ -187,10 +189,17 @@ func (s *subscriber) advance(t *track) {
 }
 
 func (s *subscriber) failOutputs(h *holding, err error) {
-	if s.sendFailure == nil {
-		s.sendFailure = err
+	switch {
+	case err != errOthersSend:
+		s.sendFailure = cmp.Or(s.sendFailure, err)
+		s.rewind(h)
+	case s.processor != nil:
+		s.processor.repeat(h)
+	default: // Process has returned
+		if s.rewind(h); s.isWaiting {
+			s.endStream(errAgain)
+		}
 	}
-	s.rewind(h)
 	s.mu.broadcast()
 }
 

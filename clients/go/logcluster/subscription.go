@@ -169,7 +169,7 @@ func (s *Subscription[T]) Transact(ctx context.Context, outputs ...Output) (comm
 	}
 	if committed {
 		for _, d := range inputs {
-			d.outputs.shared = s.client.sends.begin() // later sends cannot undo the commit
+			d.outputs.sends = s.client.sends.begin() // later sends cannot undo the commit
 		}
 		s.finishCurrent()
 	} else if err == nil {
@@ -294,7 +294,7 @@ func (s *Subscription[T]) beginRead(ctx context.Context) error {
 }
 
 func (s *Subscription[T]) fillCurrent(limit int) bool {
-	outputs := outputs{shared: s.client.sends.begin()}
+	outputs := outputs{sends: s.client.sends.begin()}
 	for len(s.current) < limit {
 		var d delivery
 		if len(s.returned) > 0 {
@@ -343,7 +343,7 @@ func (s *Subscription[T]) putBack(keep int) {
 func (s *Subscription[T]) awaitOutputs(ctx context.Context, inputs []delivery) (err error) {
 	if i := slices.IndexFunc(inputs, func(d delivery) bool { return d.state == open }); i >= 0 {
 		outputs := inputs[i].outputs // the same for the whole batch
-		s.client.sends.end(&outputs.shared)
+		s.client.sends.end(&outputs.sends)
 		if s.unlocked(func() { err = outputs.wait(ctx) }); err != nil {
 			return err
 		}

@@ -51,9 +51,9 @@ type Handler[T any] func(context.Context, *Job[T]) error
 // by [Client.Shutdown], or with the cause [ErrLeaseExpired] or [ErrTimeLimitExceeded]. After that,
 // returning nil does not acknowledge the job.
 //
-// The acknowledgement waits for the sends that use the handler's context, and for the client's other
-// sends that were made meanwhile and belong to no handler. If one fails, the job is retried, unless
-// [Result.Wait] or the handler's [Producer.Flush] has taken that failure.
+// The acknowledgement waits for all sends that the client has made meanwhile. If one fails, the job is
+// retried, unless [Result.Wait] or its handler's [Producer.Flush] has taken that failure. If the send had
+// another handler's context, the job returns to the queue at once, and no failure is counted.
 //
 // The queue's retry rules and dead letters see an error's class. That is the Name of a text that
 // begins with "Name: ". Otherwise, the first error in the chain that has a method ErrorName() string
@@ -179,7 +179,7 @@ func (w *worker) receive(count int) {
 
 func (w *worker) runHandler(l *lease) {
 	protect(func() error { return w.handle(l) }, func(err error) {
-		l.outputs.own.close()
+		l.outputs.own.returned.Store(true)
 		var action *pb.ReceiptAction
 		if err != nil {
 			l.warn("logcluster: job failed", err)
