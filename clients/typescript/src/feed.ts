@@ -71,8 +71,9 @@ export class Feed {
     const open = entries.filter(({ state }) => state === "open");
     const cohort = this.finishing.begin();
     for (const entry of open) entry.state = "finishing";
-    input.whenStored((error) => {
-      if (error) this.#fail(open, error);
+    input.whenStored((unsent) => {
+      if (unsent?.isForeign) this.#repeat(open);
+      else if (unsent) this.#fail(open, unsent.error);
       else this.#finish(open, "finishing");
       this.finishing.end(cohort);
     });
@@ -225,6 +226,15 @@ export class Feed {
       this.pacer.endTurn();
     }
     this.#answerSoon();
+  }
+
+  #repeat(entries: readonly Entry[]): void {
+    const finishing = entries.filter(({ state }) => state === "finishing");
+    if (finishing.length === 0) return;
+    for (const entry of finishing) entry.state = "open";
+    this.giveBack(finishing);
+    this.#answerSoon();
+    this.#notify();
   }
 
   #fail(entries: readonly Entry[], error: LogClusterError): void {

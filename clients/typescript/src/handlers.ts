@@ -49,8 +49,8 @@ export class Handlers<M extends Message<unknown>> {
     let thrown: Thrown | undefined;
     this.running.add(run);
     try {
-      // The wrapper turns a throw into a rejection, so that `onEnd` is never called from within `start`.
-      await input.run(async () => await inContext(this.connection.options.propagator, message, () => handler(message)));
+      // `run` turns a throw into a rejection, so that `onEnd` is never called from within `start`.
+      await input.run(() => inContext(this.connection.options.propagator, message, () => handler(message)));
     } catch (error) {
       thrown = { error };
     }

@@ -3,7 +3,7 @@ import * as wire from "../build/logcluster/v1/messaging.js";
 import { Cancellation, handled, ignore } from "./async.js";
 import { describe, failure, int64, integer, type LogClusterError, stackOf, toError } from "./errors.js";
 import type { Thrown } from "./handlers.js";
-import type { Input } from "./outputs.js";
+import type { Input, Unsent } from "./outputs.js";
 import type { Message } from "./records.js";
 import { expired, type Settled } from "./settler.js";
 import type { Output } from "./transactions.js";
@@ -22,7 +22,7 @@ export interface Job<T> extends Message<T> {
   readonly deliveryCount: number;
   /** Aborts if the lease is lost, or the time limit or the time for closing is over. */
   readonly signal: AbortSignal;
-  /** Finishes the job, once its sends are stored. If one has failed, this rejects, and the job is retried. */
+  /** Finishes the job, once its sends are stored. If one has failed, this rejects, and the job returns. */
   readonly ack: () => Promise<void>;
   /** Counts a failure. The job returns after `delayMs`, by default after the queue's backoff. */
   readonly retry: (options?: { delayMs?: number | undefined; reason?: string | undefined }) => Promise<void>;
@@ -33,7 +33,8 @@ export interface Job<T> extends Message<T> {
   /**
    * Writes the outputs and acknowledges the job: all of it, or nothing.
    *
-   * @returns `false` if the lease is lost. After that or an error, the job is retried unless the handler settles it.
+   * @returns `false` if the lease is lost, or another handler's send has failed. After that or an error, the job
+   * returns unless the handler settles it.
    */
   readonly transact: (outputs: Output[], options?: Abortable) => Promise<boolean>;
 }
@@ -120,7 +121,7 @@ export class Lease {
       return void chosen.then(resume, (error) => callback(toError(error))).finally(() => input.disown());
     }
     this.#isFinished = true;
-    thrown ??= this.#failedTransaction;
+    if (!input.foreignFailure) thrown ??= this.#failedTransaction;
     // A handler that returns after its signal has aborted may not have done its work.
     if (!thrown && !this.#isLost) return this.#acknowledge(input, callback);
     input.disown();
@@ -138,7 +139,7 @@ export class Lease {
     let sendFailure: LogClusterError | undefined;
     const settled = this.#choose((done) =>
       this.#acknowledge(input, (error, unsent) => {
-        sendFailure = unsent;
+        sendFailure = unsent?.error;
         done(error);
       }),
     );
@@ -147,7 +148,9 @@ export class Lease {
 
   #acknowledge(input: Input, callback: Finished): void {
     input.whenStored((unsent) => {
-      if (unsent) this.#end({ action: SETTLE_ACTION_RETRY, ...because(unsent) }, (error) => callback(error, unsent));
+      const done: Settled = (error) => callback(error, unsent);
+      if (unsent?.isForeign) this.release(done);
+      else if (unsent) this.#end({ action: SETTLE_ACTION_RETRY, ...because(unsent.error) }, done);
       else this.#end({ action: SETTLE_ACTION_ACKNOWLEDGE }, callback);
     });
   }
@@ -215,8 +218,8 @@ export class Lease {
   }
 }
 
-/** `error`: the settlement has failed. `unsent`: a send has failed, so the job is retried and not acknowledged. */
-type Finished = (error?: LogClusterError, unsent?: LogClusterError) => void;
+/** `error`: the settlement has failed. `unsent`: a send has failed, so the job is not acknowledged. */
+type Finished = (error?: LogClusterError, unsent?: Unsent) => void;
 
 class LeasedJob {
   readonly #cancellation: Cancellation;

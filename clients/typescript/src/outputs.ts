@@ -1,6 +1,5 @@
 // An acknowledgement waits for the sends that were made while its input was open.
 import { AsyncLocalStorage } from "node:async_hooks";
-import { ignore } from "./async.js";
 import { Barrier, type Cohort } from "./collections.js";
 import type { LogClusterError } from "./errors.js";
 
@@ -11,37 +10,67 @@ const currentHandler = new AsyncLocalStorage<HandlerContext>();
 /** One send, as far as acknowledgements are concerned. */
 export interface Tracked {
   readonly error: LogClusterError | undefined;
-  /** The application has waited for the result, so a failure is its own to handle. */
+  /** The application has received the failure, which is then its own to handle. */
   isTaken: boolean;
 }
 
-/** A send's place in {@link Outputs}. */
-export type Ticket = { readonly owner: Input | undefined; readonly number: number; readonly cohort: Cohort };
+/** A send's place in {@link Outputs}. The owner is the input in whose handler's context it was made. */
+export type Ticket = {
+  readonly owner: Input | undefined;
+  readonly number: number;
+  readonly cohort: Cohort;
+  readonly ownerCohort: Cohort | undefined;
+};
+
+/** Why an input is not acknowledged. Another handler's failure is no error: the input is only handled again. */
+export type Unsent = { readonly error: LogClusterError; readonly isForeign: boolean };
 
 /** A list that only open inputs refer to, so that older failures are collected. */
-type Failure = { send?: Tracked; number: number; next?: Failure };
+type Failure = { send?: Tracked; isOwned?: boolean; number: number; next?: Failure };
 
 /** The input of the handler that is calling, unless that has been acknowledged. */
 export function callingHandler(): Input | undefined {
   return currentHandler.getStore()?.input;
 }
 
-/** The sends of one client. Those that no handler owns are numbered, and count for all open inputs. */
+/** The name of the function that awaits each handler. A minifier leaves a string alone. */
+const HANDLER_FRAME = "logcluster:handler";
+const { [HANDLER_FRAME]: awaitHandler } = { [HANDLER_FRAME]: async (handler: () => unknown) => await handler() };
+
+/**
+ * Whether a running handler is waiting for the calling async function. An async stack trace follows only pending
+ * promises, so it ends at a race that is over. Without such traces, the answer is no.
+ */
+export function isAwaitedByHandler(): boolean {
+  if (!callingHandler()?.isRunning) return false;
+  const stack = String(new Error().stack);
+  return stack.includes(HANDLER_FRAME) && !/Promise\.(any|allSettled)/.test(stack);
+}
+
+/** The sends of one client. Each counts for all open inputs, because a handler may send for another one. */
 export class Outputs {
-  readonly unowned = new Barrier();
+  readonly sends = new Barrier();
   count = 0;
   lastFailure: Failure = { number: -1 };
 
   begin(): Ticket {
     const owner = callingHandler();
-    if (owner) return { owner, number: -1, cohort: (owner.sends ??= new Barrier()).begin() };
-    return { owner, number: this.count++, cohort: this.unowned.begin() };
+    const ownerCohort = owner && (owner.sends ??= new Barrier()).begin();
+    return { owner, number: this.count++, cohort: this.sends.begin(), ownerCohort };
   }
 
-  end({ owner, number, cohort }: Ticket, send: Tracked): void {
-    if (send.error && owner) owner.noteFailure(send);
-    else if (send.error && !send.isTaken) this.lastFailure = this.lastFailure.next = { send, number };
-    (owner?.sends ?? this.unowned).end(cohort);
+  end(ticket: Ticket, send: Tracked): void {
+    if (!send.error) return this.#pass(ticket);
+    const { owner, number } = ticket;
+    if (owner) (owner.failures ??= []).push(send);
+    this.lastFailure = this.lastFailure.next = { send, isOwned: !!owner, number };
+    // A caller that is waiting gets the failure in the next turn, and may take it.
+    setImmediate(() => setImmediate(() => this.#pass(ticket)));
+  }
+
+  #pass({ owner, cohort, ownerCohort }: Ticket): void {
+    this.sends.end(cohort);
+    owner?.sends!.end(ownerCohort!);
   }
 }
 
@@ -52,6 +81,8 @@ export class Input {
   sends: Barrier | undefined;
   /** Those of them that have failed. */
   failures: Tracked[] | undefined;
+  /** Set once another handler's failure has prevented its acknowledgement. */
+  foreignFailure: Unsent | undefined;
   readonly #outputs: Outputs;
   readonly #firstNumber: number;
   readonly #earlierFailure: Failure;
@@ -71,12 +102,12 @@ export class Input {
 
   /** Whether an acknowledgement has nothing to wait for or to check. */
   get hasNoSends(): boolean {
-    return !this.sends && this.#outputs.count === this.#firstNumber;
+    return this.#outputs.count === this.#firstNumber;
   }
 
-  run<R>(handler: () => R): R {
+  run(handler: () => unknown): Promise<unknown> {
     this.#isRunning = true;
-    return currentHandler.run((this.#context = { input: this }), handler);
+    return currentHandler.run((this.#context = { input: this }), awaitHandler, handler);
   }
 
   /** The handler has succeeded. Until the acknowledgement, it owns the sends that its callbacks start. */
@@ -91,86 +122,41 @@ export class Input {
     if (this.#context) this.#context.input = undefined;
   }
 
-  noteFailure(send: Tracked): void {
-    // A handler that has returned was not waiting, as after `Promise.race`.
-    send.isTaken &&= this.isRunning;
-    (this.failures ??= []).push(send);
-  }
-
   /** Calls back when the sends so far have ended, with a failure that the application has not taken. */
-  whenStored(callback: (error?: LogClusterError) => void): void {
+  whenStored(callback: (unsent?: Unsent) => void): void {
     if (this.sends?.pending) {
       // The callbacks of one send can start another.
-      const again = () => (this.isRunning ? this.#awaitUnowned(callback) : this.whenStored(callback));
+      const again = () => (this.isRunning ? this.#awaitAll(callback) : this.whenStored(callback));
       this.sends.after(() => setImmediate(again));
     } else {
       if (!this.isRunning) this.disown();
-      this.#awaitUnowned(callback);
+      this.#awaitAll(callback);
     }
   }
 
-  /** Like {@link whenStored}, but rejects with the failure. */
-  stored(): Promise<void> {
-    return new Promise((resolve, reject) => this.whenStored((error) => (error ? reject(error) : resolve())));
+  /** Like {@link whenStored}, but rejects with the failure, or returns `false` if that is another handler's. */
+  async stored(): Promise<boolean> {
+    const unsent = await new Promise<Unsent | undefined>((resolve) => this.whenStored(resolve));
+    if (unsent && !unsent.isForeign) throw unsent.error;
+    return !unsent;
   }
 
-  #awaitUnowned(callback: (error?: LogClusterError) => void): void {
+  #awaitAll(callback: (unsent?: Unsent) => void): void {
     const end = this.#outputs.count;
-    if (end === this.#firstNumber) callback(this.#untakenFailure(end));
-    else this.#outputs.unowned.after(() => callback(this.#untakenFailure(end)));
+    if (end === this.#firstNumber) callback();
+    else this.#outputs.sends.after(() => callback(this.#untakenFailure(end)));
   }
 
-  #untakenFailure(end: number): LogClusterError | undefined {
+  #untakenFailure(end: number): Unsent | undefined {
     const own = this.failures?.find((send) => !send.isTaken);
-    if (own) return own.error;
+    if (own) return { error: own.error!, isForeign: false };
+    let foreign: Unsent | undefined;
     for (let failure = this.#earlierFailure.next; failure; failure = failure.next) {
-      const { number, send } = failure;
-      if (number >= this.#firstNumber && number < end && !send!.isTaken) return send!.error;
+      const { number, send, isOwned } = failure;
+      if (number < this.#firstNumber || number >= end || send!.isTaken) continue;
+      if (!isOwned || !this.#context) return { error: send!.error!, isForeign: false };
+      foreign ??= { error: send!.error!, isForeign: true };
     }
-    return undefined;
-  }
-}
-
-/** A promise that knows whether it is awaited. With a native one, `await` does not call `then`. */
-export abstract class Watched<T> implements Promise<T> {
-  declare readonly [Symbol.toStringTag]: string;
-
-  protected abstract promise(): Promise<T>;
-  protected abstract onAwait(): void;
-
-  then<A = T, B = never>(
-    resolved?: ((value: T) => A | PromiseLike<A>) | null,
-    rejected?: ((reason: any) => B | PromiseLike<B>) | null,
-  ): Promise<A | B> {
-    if (!rejected) return this.#derive(this.promise().then(resolved));
-    this.onAwait();
-    return this.promise().then(resolved, rejected);
-  }
-
-  /** Adding a callback, as for logging, is not awaiting. Awaiting the returned promise is. */
-  catch<B = never>(rejected?: ((reason: any) => B | PromiseLike<B>) | null): Promise<T | B> {
-    return this.#derive(this.promise().catch(rejected));
-  }
-
-  finally(callback?: (() => void) | null): Promise<T> {
-    return this.#derive(this.promise().finally(callback));
-  }
-
-  #derive<R>(promise: Promise<R>): Promise<R> {
-    return new Derived(promise, () => this.onAwait());
-  }
-}
-Object.setPrototypeOf(Watched.prototype, Promise.prototype);
-
-class Derived<T> extends Watched<T> {
-  constructor(
-    private readonly derived: Promise<T>,
-    protected readonly onAwait = ignore,
-  ) {
-    super();
-  }
-
-  protected promise(): Promise<T> {
-    return this.derived;
+    return (this.foreignFailure ??= foreign);
   }
 }

@@ -203,8 +203,10 @@ export class Processor<T> implements Reader {
     const cancellation = new Cancellation();
     this.#retryAt.delete(task);
     if (entry.state === "waiting") this.feed.window.open(entry);
-    // A handler that has been given up must not acknowledge for its successor.
-    const acknowledge = () => cancellation.reason ?? this.acknowledge(entry, input);
+    const acknowledge = () => {
+      // A handler that has been given up, or whose record is repeated, must not acknowledge for its successor.
+      if (!cancellation.reason && !input.foreignFailure) this.acknowledge(entry, input);
+    };
     let message: Delivery<T>;
     try {
       message = new Decoded(this.codec, entry, input, acknowledge, cancellation);
@@ -215,7 +217,7 @@ export class Processor<T> implements Reader {
       return;
     }
     const onEnd = (thrown?: Thrown) => {
-      if (thrown && entry.state === "open") this.#failed(task, message, thrown);
+      if (thrown && entry.state === "open" && !input.foreignFailure) this.#failed(task, message, thrown);
       else this.#finished(task, input, message, thrown);
       this.onChange();
     };
@@ -233,7 +235,7 @@ export class Processor<T> implements Reader {
       if (behind?.length) this.#giveTurn(key, behind.shift()!, behind);
       else this.#keys.delete(key);
     }
-    this.feed.acknowledge([entry], input);
+    if (!input.foreignFailure) this.feed.acknowledge([entry], input);
   }
 
   #failed(task: Task, message: Delivery<T>, { error }: Thrown): void {

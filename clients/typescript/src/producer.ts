@@ -8,6 +8,7 @@ import { callingHandler, type Input } from "./outputs.js";
 import { draft, MiB, type RecordOptions, type SendOptions, toBytes } from "./records.js";
 import { type Report, Send, type SendResult } from "./send.js";
 import { Sender } from "./sender.js";
+import { type Fallible, watchedError, WatchedPromise } from "./watched.js";
 
 const BUFFER_BYTES = 32 * MiB;
 const READY = Promise.resolve();
@@ -52,7 +53,8 @@ export class Producer<T> {
    * Queues a copy of the record, and resolves when all in-sync replicas have it.
    *
    * Records are stored in the order of the calls. The acknowledgement of an input waits for the send, and fails with
-   * it unless you have awaited the result. A loop that does not await its sends must await {@link ready}.
+   * it unless you await the result and read the error.
+   * A loop that does not await its sends must await {@link ready}.
    */
   send(value: T, options: SendOptions = {}): Promise<SendResult> {
     const connection = this.#connection;
@@ -93,7 +95,7 @@ export class Producer<T> {
   /**
    * Waits for all earlier sends. Rejects if one has failed since the previous flush. The signal ends only the wait.
    *
-   * In a handler, it reports only the handler's own failures, which then do not fail the acknowledgement.
+   * In a handler, it reports only the handler's own failures, and the handler can take them as from a send.
    */
   flush({ signal }: Abortable = {}): Promise<void> {
     const handler = callingHandler();
@@ -110,20 +112,28 @@ export class Producer<T> {
     if (report.count > 0) throw report.error;
   }
 
-  async #flushFor(handler: Input, signal: AbortSignal | undefined): Promise<void> {
-    await abortable(this.#sends.passed(), signal);
-    let error: LogClusterError | undefined;
-    for (const send of handler.failures ?? []) {
-      if (!(send instanceof Send) || send.producer !== this || !send.report) continue;
-      error = graver(error, send.error!);
-      if (!handler.isRunning) continue;
-      send.isTaken = true;
-      // Flushes elsewhere that have begun to report it still do so.
-      if (send.report === this.#report) send.report.count--;
-      send.report = undefined;
-    }
-    this.#leaveIfIdle();
-    if (error) throw error;
+  #flushFor(handler: Input, signal: AbortSignal | undefined): Promise<void> {
+    const reported: Send[] = [];
+    const result = {
+      error: undefined as LogClusterError | undefined,
+      isAwaited: false,
+      isErrorRead: false,
+      take: () => reported.forEach((send) => send.take()),
+    } satisfies Fallible;
+    const flushed = abortable(this.#sends.passed(), signal).then(() => {
+      for (const send of handler.failures ?? []) {
+        if (!(send instanceof Send) || send.producer !== this || !send.report) continue;
+        result.error = graver(result.error, send.error!);
+        if (!handler.isRunning) continue;
+        reported.push(send);
+        // Flushes elsewhere that have begun to report it still do so.
+        if (send.report === this.#report) send.report.count--;
+        send.report = undefined;
+      }
+      this.#leaveIfIdle();
+      if (result.error) throw watchedError(result);
+    });
+    return new WatchedPromise(flushed, result);
   }
 
   #onEnd(send: Send): void {

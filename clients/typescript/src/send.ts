@@ -1,7 +1,8 @@
 import { handled } from "./async.js";
 import type { Cohort } from "./collections.js";
 import type { LogClusterError } from "./errors.js";
-import { type Ticket, type Tracked, Watched } from "./outputs.js";
+import type { Ticket, Tracked } from "./outputs.js";
+import { type Fallible, Watched, watchedError } from "./watched.js";
 
 export interface SendResult {
   partition: number;
@@ -15,9 +16,11 @@ export interface SendResult {
 export type Report = { count: number; error?: LogClusterError };
 
 /** The result of one send. Most are never looked at, so the native promise is created on demand. */
-export class Send extends Watched<SendResult> implements Tracked {
+export class Send extends Watched<SendResult> implements Tracked, Fallible {
   error: LogClusterError | undefined;
   isTaken = false;
+  isAwaited = false;
+  isErrorRead = false;
   /** Where the failure is counted, until its handler's flush has reported it. */
   report: Report | undefined;
   /** What the caller has chosen. The encoded record does not say that, and it may have to be assigned again. */
@@ -50,15 +53,19 @@ export class Send extends Watched<SendResult> implements Tracked {
     this.#wake?.();
   }
 
-  protected onAwait(): void {
+  take(): void {
     if (this.ticket.owner?.isRunning ?? true) this.isTaken = true;
+  }
+
+  protected get source(): Fallible {
+    return this;
   }
 
   protected promise(): Promise<SendResult> {
     return (this.#promise ??= handled(
       new Promise((resolve, reject) => {
         this.#wake = () => {
-          if (this.error) reject(this.error);
+          if (this.error) reject(watchedError(this));
           else resolve({ partition: this.#partition, offset: BigInt(this.#offset), duplicate: this.#isDuplicate });
         };
         if (this.error || this.#partition >= 0) this.#wake();

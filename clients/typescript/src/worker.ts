@@ -9,7 +9,7 @@ import { ATTEMPT_MS, type Connection, type Part, PROCESS } from "./connection.js
 import { checkOptions, failure, integer, type LogClusterError } from "./errors.js";
 import { Handlers, type Thrown } from "./handlers.js";
 import { type Job, Lease, type LeaseHost } from "./lease.js";
-import { Input } from "./outputs.js";
+import { Input, type Unsent } from "./outputs.js";
 import { Prefetch } from "./prefetch.js";
 import { decodeValue, type Message, nameOf, type Place } from "./records.js";
 import { Settler } from "./settler.js";
@@ -96,7 +96,7 @@ export class Worker<T> implements Part {
       settle: (action, callback) => settler.add(action, callback),
       async transact(receipt, input, outputs, options) {
         const encoded = encodeOutputs(outputs, connection.options.propagator);
-        await abortable(input.stored(), options?.signal);
+        if (!(await abortable(input.stored(), options?.signal))) return false;
         return transact(connection, { outputs: encoded, receipts: [{ group, topic, receipt }] }, options);
       },
     };
@@ -280,8 +280,8 @@ export class Worker<T> implements Part {
   /** Returns the callback for the job's settlement. */
   #expectOutcome(lease: Lease, place: Place) {
     const cohort = this.#outcomes.begin();
-    return (error?: LogClusterError, unsent?: LogClusterError) => {
-      if (unsent) this.#warn(place, "has failed", unsent);
+    return (error?: LogClusterError, unsent?: Unsent) => {
+      if (unsent && !unsent.isForeign) this.#warn(place, "has failed", unsent.error);
       if (error) this.#warn(place, "may be delivered again", error);
       if (error && this.#isStopping && !this.#isAbandoned && error.name !== "LeaseExpired") this.#failure ??= { error };
       this.#outcomes.end(cohort);

@@ -193,7 +193,7 @@ describe("a subscription", SUITE, () => {
       await sleep(1);
       await assert.rejects(producer.flush(), { name: "InvalidRecord" });
       await producer.flush();
-      await assert.rejects(sending);
+      await assert.rejects(sending, { name: "InvalidRecord" });
     }
     await closing;
   });
@@ -437,6 +437,10 @@ describe("a worker", SUITE, () => {
       () => void bad.send(1),
       () => void bad.send(undefined),
       () => Promise.race([bad.send(1), null]),
+      () => Promise.race([bad.send(undefined), null]).then(() => sleep(20)),
+      () => Promise.race([(async () => await bad.send(undefined))(), null]).then(() => sleep(20)),
+      () => Promise.any([bad.send(undefined), sleep(20)]),
+      () => (bad.send(undefined), Promise.race([bad.flush(), null]).then(() => sleep(20))),
       () => void good.send(1).then(() => void bad.send(1)),
       () => (bad.send(undefined), good.flush().catch(() => {})),
       () => (bad.send(undefined).catch(() => {}), sleep(1)),
@@ -452,7 +456,7 @@ describe("a worker", SUITE, () => {
       try {
         await bad.send(value);
       } catch {
-        good.send(1);
+        await good.send(1);
       }
     };
     const seen = [flushing(false), flushing(true), fallback(1), fallback(undefined), () => bad.send(1).catch(() => {})];

@@ -76,7 +76,7 @@ describe("an acknowledgement", SUITE, () => {
     const subscription = await broker.client.subscribe("t", string, GROUP);
     producer.send(undefined);
     assert.equal((await read(subscription))?.length, 3);
-    const waiting = assert.rejects(producer.send(undefined));
+    const waiting = assert.rejects(producer.send(undefined), { name: "InvalidRecord" });
     subscription.ack();
     await Promise.all([waiting, subscription.close(), assert.rejects(producer.flush())]);
     assert.equal(broker.stream.acknowledged, 2n);
@@ -94,6 +94,18 @@ describe("an acknowledgement", SUITE, () => {
       await assert.rejects(producer.flush());
     });
   }
+
+  it("fails with a send that has lost a race", async () => {
+    await using broker = await FakeBroker.start();
+    const producer = broker.client.producer("u", json());
+    const subscription = await broker.client.subscribe("t", string, GROUP);
+    await read(subscription);
+    await Promise.race([producer.send(undefined), null]);
+    await assert.rejects(producer.flush(), { name: "InvalidRecord" });
+    subscription.ack();
+    await assert.rejects(subscription.close(), { name: "InvalidRecord" });
+    assert.equal(broker.stream.acknowledged, undefined);
+  });
 
   it("fails the closing of its subscription", async () => {
     await using broker = await FakeBroker.start();
@@ -262,13 +274,13 @@ describe("process", SUITE, () => {
     assert.deepEqual([values, broker.stream.acknowledged], [[0, 2], 2n]);
   });
 
-  it("stops at a failed send, and repeats its record", async () => {
+  it("stops at a failed send, and repeats the records that were open", async () => {
     await using broker = await FakeBroker.start();
     const producer = broker.client.producer("u", json());
     const subscription = await broker.client.subscribe("t", string, GROUP);
     const handler = ({ value }: Delivery<string>) => void producer.send(value === "1" ? undefined : 0);
     await assert.rejects(subscription.process(handler, { concurrency: 3 }), { name: "InvalidRecord" });
-    assert.deepEqual(await read(subscription), ["1", "2"]);
+    assert.deepEqual(await read(subscription), ["0", "1", "2"]);
     await assert.rejects(producer.flush());
   });
 

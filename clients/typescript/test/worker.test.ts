@@ -119,16 +119,28 @@ describe("jobs", SUITE, () => {
     await assert.rejects(producer.flush());
   });
 
-  it("are not failed by a neighbour, whose failure their flush leaves alone", async () => {
-    await using broker = await FakeBroker.start();
-    serve(broker, 2);
-    const producer = broker.client.producer("u", json());
-    const handler: Handler<string> = ({ value }) => (value === "0" ? void producer.send(undefined) : producer.flush());
-    void broker.client.work("t", string, { ...GROUP, concurrency: 2 }, handler);
-    await broker.until(() => broker.settled.length === 2);
-    assert.deepEqual([count(broker, "RETRY"), count(broker, "ACKNOWLEDGE")], [1, 1]);
-    await assert.rejects(producer.flush());
-  });
+  for (const ending of ["return", "ack", "transact"]) {
+    it(`are released at their ${ending} after a neighbour's failure, which their flush leaves alone`, async () => {
+      await using broker = await FakeBroker.start();
+      serve(broker, 2);
+      const producer = broker.client.producer("u", json());
+      const second = gate();
+      let result: unknown;
+      const handler: Handler<string> = async (job) => {
+        if (job.value === "0") return second.opened.then(() => void producer.send(undefined));
+        second.open();
+        await sleep(1);
+        await producer.flush();
+        if (ending === "ack") result = await job.ack().catch(() => false);
+        if (ending === "transact") result = await job.transact([]);
+      };
+      void broker.client.work("t", string, { ...GROUP, concurrency: 2 }, handler);
+      await broker.until(() => broker.settled.length === 2);
+      assert.deepEqual([count(broker, "RETRY"), count(broker, "RELEASE"), broker.transact.calls], [1, 1, []]);
+      if (ending !== "return") await eventually(() => result === false);
+      await assert.rejects(producer.flush());
+    });
+  }
 
   it("are failed by a send in the context of a finished handler", async () => {
     await using broker = await FakeBroker.start();
