@@ -117,6 +117,11 @@ class HandlerRunner(Generic[Record]):
         """Whether the running code was called from one of this handler's threads, also by the blocking client."""
         return calling_runner.get() is self
 
+    @property
+    def has_cancelled(self) -> bool:
+        """Whether a handler that returns now has swallowed its cancellation. A thread is never interrupted."""
+        return self.is_closed and not self._has_blocked
+
     def close(self) -> None:
         """Start no more calls, and limit the wait for threads that are still running."""
         self.is_closed = True

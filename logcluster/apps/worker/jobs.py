@@ -213,6 +213,8 @@ class Jobs:
     async def _await(self, job: _Job, work: Awaitable[object], result: asyncio.Future[object]) -> None:
         try:
             value = await work
+            if job.is_overdue:
+                raise self._exceeded()  # it has swallowed its cancellation, so its work may be undone
         except BaseException as error:  # noqa: BLE001 - `handle` raises it
             failure = error
             if job.is_overdue and not isinstance(error, Exception):

@@ -289,6 +289,8 @@ class Processing:
             if not self._result.done():  # else the handler has turned its cancellation into another error
                 await self._handle_failure(job, error)
             return
+        if self._runner.has_cancelled:
+            return
         if not handled.has_outputs:
             self._finish(job)
         elif self._failed.always_stops or self._result.done():

@@ -151,7 +151,7 @@ class Processing:
             finally:
                 self._running_count -= 1
                 handled.close()
-            await self._source.ended(delivery, outcome)
+            await self._source.ended(delivery, RETURN if self._runner.has_cancelled else outcome)
 
     async def _handle(self, delivery: Delivery) -> Outcome:
         limit_ms = self._time_limit_ms()

@@ -218,9 +218,24 @@ async def test_a_hanging_thread_replaces_the_process_even_if_its_job_swallows_th
         age(jobs)
         jobs._executor_calls.running()[0].submitted_s -= HOUR_S
         jobs.check()
-        await task
+        await settle()
         jobs.check()
-    assert jobs.retired == ["time_limit"]
+        assert jobs.retired == ["time_limit"] and not task.done()
+        task.cancel()
+
+
+async def test_a_job_that_swallows_its_cancellation_fails():
+    async def work(_):
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+
+    async with running(work) as jobs:
+        task = await start(jobs)
+        await settle()
+        age(jobs)
+        jobs.check()
+        with pytest.raises(TimeLimitExceeded):
+            await task
 
 
 async def test_a_cancelled_coroutine_fails_when_its_thread_has_ended():
