@@ -17,6 +17,7 @@ from logcluster.client.handler_threads import call_and_wait, is_handler_thread
 from logcluster.client.misuse import misuse
 from logcluster.client.records import RecordAck, RecordsLost
 from logcluster.client.sending.batch import Batch, error_of
+from logcluster.client.sending.receivers import Receiver
 from logcluster.model.errors import LogClusterError
 
 _new_tuple: Final = tuple.__new__
@@ -63,7 +64,7 @@ class RecordFuture:
         if not batch.is_done:
             raise _no_outcome()
         if batch.error is not None:
-            batch.take(self._index)
+            batch.take(self._index, Receiver())
             raise batch.error
         offset = batch.base_offset
         timestamp_ms = batch.log_append_time_ms
@@ -177,7 +178,7 @@ class SentRecords(Sequence[RecordAck]):
             await wait_for_end(waiting)
             batch, index = waiting.leaf(first)
             if batch.partition < 0 and batch.error is not None:
-                batch.claimed.add(index)
+                batch.take(index, Receiver())
                 failure = failure or batch.error
         if failure is not None:
             raise failure
@@ -197,14 +198,16 @@ class SentRecords(Sequence[RecordAck]):
         """
         ends = [*self._starts[1:], self._count]
         found = []
+        receiver = Receiver()
         for (batch, first, _), start, end in zip(self._runs, self._starts, ends, strict=True):
             if not batch.parts:
-                batch.claimed.update(range(first, first + end - start))
+                for index in range(first, first + end - start):
+                    batch.take(index, receiver)
                 found.append((batch, end - start))
                 continue
             for index in range(first, first + end - start):
                 leaf, leaf_index = batch.leaf(index)
-                leaf.claimed.add(leaf_index)
+                leaf.take(leaf_index, receiver)
                 found.append((leaf, 1))
         return found
 

@@ -21,6 +21,11 @@ def misuse(error: Error) -> Error:
 
 def is_misuse(error: BaseException) -> bool:
     """Whether an error is a usage error, was raised `from` one, or is a group that contains one."""
+    return has_mark(error, _MARK)
+
+
+def has_mark(error: BaseException, mark: str) -> bool:
+    """Whether an error, one of its causes or a member of its group has this attribute."""
     seen: set[int] = set()
     pending = [error]
     while pending:
@@ -28,7 +33,7 @@ def is_misuse(error: BaseException) -> bool:
         if id(current) in seen:
             continue
         seen.add(id(current))
-        if _MARK in vars(current):
+        if mark in vars(current):
             return True
         if isinstance(current, BaseExceptionGroup):
             pending += current.exceptions

@@ -1,21 +1,25 @@
 """Makes the acknowledgement of an input wait for its outputs: the sends that were made while it was being processed.
 
-A send in the context of a running handler belongs to that handler's input. Any other send gets a number from its
-client, and counts for each input that is open then. An input therefore needs only two numbers, and nothing is stored
-for a send once it has succeeded. A failure no longer counts when the application has taken it from its own result.
+Each send gets a number from its client, and counts for each input that is open then, because one handler may send for
+another. The context only decides who is blamed: the failure of another handler's send repeats an input without an
+error. A handler also lists its own sends, which may be those of other clients. A failure no longer counts when the
+application has taken it from its own result.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextvars import ContextVar
-from typing import Final
+from enum import IntEnum
+from typing import Any, Final
 
 from logcluster.client.futures import lost_records
+from logcluster.client.misuse import has_mark
 from logcluster.client.open_readers import Reader
 from logcluster.client.records import RecordsLost
 from logcluster.client.sending.batch import Batch
+from logcluster.client.sending.receivers import PASSING_TURNS, Receiver
 
 FAILED_BATCHES_MAX: Final = 1_000
 """Older failures are no longer told apart: they fail every input that was opened before them."""
@@ -23,18 +27,39 @@ OWN_SENDS_MIN: Final = 1_000
 """A handler's list of sends is pruned from this length on."""
 Callback = Callable[["Input", RecordsLost | None], None]
 """Receives an input, and the failure that forbids its acknowledgement."""
+_NEIGHBOURS_MARK: Final = "_logcluster_neighbours"
+_LEFTOVER_MARK: Final = "_logcluster_leftover"
+
+
+class _Sender(IntEnum):
+    """The context of a send."""
+
+    NO_HANDLER = 0
+    RETURNED_HANDLER = 1
+    RUNNING_HANDLER = 2
+
+
+def is_neighbours(error: BaseException) -> bool:
+    """Whether an error says only that sends of other running handlers have failed."""
+    return has_mark(error, _NEIGHBOURS_MARK)
+
+
+def is_leftover(error: BaseException) -> bool:
+    """Whether an error stems from a task or callback that an earlier handler has left behind."""
+    return has_mark(error, _LEFTOVER_MARK)
 
 
 class _Entry:
     """The noted records of one batch, which notifies it like any other waiter."""
 
-    __slots__ = ("_on_finished", "batch", "first", "last", "numbers")
+    __slots__ = ("_on_finished", "batch", "first", "last", "numbers", "senders")
 
     def __init__(self, batch: Batch, number: int, on_finished: Callable[[_Entry], None]) -> None:
         self.batch = batch
         self.first = self.last = number
         self.numbers: dict[int, int] = {}
         """The number of each send, by its index in the batch."""
+        self.senders: dict[int, _Sender] = {}
         self._on_finished = on_finished
 
     def done(self) -> bool:
@@ -43,23 +68,24 @@ class _Entry:
     def set_result(self, _result: None, /) -> None:
         self._on_finished(self)
 
-    def untaken_count(self, start: int, end: int) -> int:
+    def untaken(self, start: int, end: int) -> list[int]:
         is_taken = self.batch.is_taken
-        return sum(start <= number < end and not is_taken(index) for index, number in self.numbers.items())
+        return [index for index, number in self.numbers.items() if start <= number < end and not is_taken(index)]
 
 
 class Outputs:
-    """The numbered sends of one client that belong to no handler, and are unfinished or have failed.
+    """The numbered sends of one client that are unfinished or have failed.
 
     Ranges of numbers exclude their end.
 
     Attributes:
         count: the number of the next send. Other threads read it.
+        handlers_count: how many of the sends had the context of a handler.
         readers: the open group consumers and queues. Without one, these sends are not noted.
     """
 
     def __init__(self) -> None:
-        self.count = 0
+        self.count = self.handlers_count = 0
         self.readers: dict[Reader, None] = {}
         self._pending: dict[Batch, _Entry] = {}
         self._failed: list[_Entry] = []
@@ -68,8 +94,6 @@ class Outputs:
 
     def add_reader(self, reader: Reader) -> None:
         self.readers[reader] = None
-        if (handled := running_input()) is not None:
-            handled.has_reader = True
 
     def note(self, batch: Batch, index: int) -> None:
         """The application has added a record to an unfinished batch."""
@@ -78,13 +102,16 @@ class Outputs:
             handled.own.append((batch, index))
             if len(handled.own) >= handled.prune_at and handled.outputs is self:
                 handled.prune()
-            if not handled.has_reader:
-                return
         if self.readers:
             number = self.count
             entry = self._pending.get(batch) or self._watch(batch, number)
             entry.numbers[index] = entry.last = number
             self.count = number + 1
+            if handled is not None:
+                entry.senders[index] = _Sender.RUNNING_HANDLER if handled.end is None else _Sender.RETURNED_HANDLER
+                self.handlers_count += 1
+                if handled.outputs is self:
+                    handled.known_count += 1
 
     def _watch(self, batch: Batch, number: int) -> _Entry:
         entry = self._pending[batch] = _Entry(batch, number, self._finished)
@@ -100,7 +127,7 @@ class Outputs:
             if len(self._failed) > FAILED_BATCHES_MAX:
                 oldest = self._failed.pop(0)
                 is_later = self._forgotten is None or oldest.last > self._forgotten.last
-                if is_later and oldest.untaken_count(0, self.count):
+                if is_later and oldest.untaken(0, self.count):
                     self._forgotten = oldest
         del self._pending[entry.batch]
 
@@ -111,6 +138,8 @@ class Outputs:
             batch, index = moved.batch.leaf(old_index)
             entry = self._pending.get(batch) or self._watch(batch, number)
             entry.numbers[index] = number
+            if old_index in moved.senders:
+                entry.senders[index] = moved.senders[old_index]
             entry.first, entry.last = min(entry.first, number), max(entry.last, number)
             if batch.is_done:
                 finished[entry] = None
@@ -124,15 +153,20 @@ class Outputs:
                 return entry.batch
         return None
 
-    def failures(self, start: int, end: int) -> Iterator[tuple[Batch, int]]:
-        """The batches with failed sends of this range that nobody has taken, and their numbers."""
+    def failed(self, start: int, end: int) -> list[_Entry]:
+        """The failed batches that may have sends of this range."""
         if start >= self._failed_end:
-            return
+            return []
+        return [entry for entry in self._failed if entry.first < end and entry.last >= start]
+
+    def failures(self, start: int, end: int) -> Iterator[tuple[tuple[Batch, int], _Sender]]:
+        """The batch, index and context of each failed send of this range that nobody has taken."""
         if self._forgotten is not None and start <= self._forgotten.last:
-            yield self._forgotten.batch, len(self._forgotten.numbers)
-        for entry in self._failed:
-            if entry.first < end and entry.last >= start and (count := entry.untaken_count(start, end)):
-                yield entry.batch, count
+            for index in self._forgotten.numbers:  # whose they were is unknown, so no handler is blamed
+                yield (self._forgotten.batch, index), _Sender.RUNNING_HANDLER
+        for entry in self.failed(start, end):
+            for index in entry.untaken(start, end):
+                yield (entry.batch, index), entry.senders.get(index, _Sender.NO_HANDLER)
 
 
 class Input:
@@ -141,18 +175,75 @@ class Input:
     Attributes:
         start, end: the range of the client's sends that count; `end` is None while the input is open.
         own: the sends of its handler, to which clients on other event loops may append.
-        has_reader: its handler has opened a consumer or queue, for whose inputs the handler's sends count too.
+        known_count: what `Outputs.handlers_count` would be without the sends of other handlers.
+        calls: its handler's unfinished calls of `send` and `send_many`, and whether each has started.
+        raised: what such calls have raised, and where.
     """
 
-    __slots__ = ("end", "has_reader", "outputs", "own", "prune_at", "start")
+    __slots__ = (
+        "_waiters",
+        "calls",
+        "end",
+        "is_handled",
+        "known_count",
+        "outputs",
+        "own",
+        "prune_at",
+        "raised",
+        "start",
+    )
 
-    def __init__(self, outputs: Outputs, start: int, end: int | None = None) -> None:
+    def __init__(self, outputs: Outputs, start: int, end: int | None = None, *, is_handled: bool = False) -> None:
         self.outputs = outputs
         self.start = start
         self.end = end
         self.own: list[tuple[Batch, int]] = []
         self.prune_at = OWN_SENDS_MIN
-        self.has_reader = False
+        self.is_handled = is_handled
+        self.known_count = outputs.handlers_count
+        self.calls: dict[object, bool] = {}
+        self.raised: list[tuple[Receiver, Exception]] = []
+        self._waiters: list[asyncio.Future[None]] = []
+
+    def watch(self, call: Callable[[], Coroutine[Any, Any, Any]]) -> Coroutine[Any, Any, Any]:
+        """Return the coroutine of a call that `wait_for_calls` waits for."""
+        self.calls[call] = False
+        return self._run(call)
+
+    async def _run(self, call: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        self.calls[call] = True
+        try:
+            return await call()
+        except Exception as error:
+            self.raised.append((Receiver(), error))
+            raise
+        finally:
+            del self.calls[call]
+            while self._waiters:
+                waiter = self._waiters.pop()
+                if not waiter.done():
+                    waiter.get_loop().call_soon_threadsafe(_wake, waiter)
+
+    async def wait_for_calls(self) -> None:
+        """Wait for the calls that the handler has left to tasks, and raise an error of theirs that nobody has seen."""
+        turns = 0
+        while (self.calls or self.raised) and turns < PASSING_TURNS:  # a call that never starts is given up
+            waiter = asyncio.get_running_loop().create_future()
+            if any(self.calls.values()):
+                self._waiters.append(waiter)
+                turns = 0
+            else:
+                waiter.get_loop().call_soon(_wake, waiter)
+                turns += 1
+            await waiter
+        for receiver, error in self.raised:
+            if not receiver.has_seen:
+                raise error
+
+    @property
+    def has_neighbours(self) -> bool:
+        """Whether other handlers have sent anything since it was opened."""
+        return self.known_count != self.outputs.handlers_count
 
     def close(self) -> None:
         """Count no more sends."""
@@ -165,7 +256,7 @@ class Input:
     def so_far(self) -> Input:
         """A closed copy, for an acknowledgement before the handler has returned."""
         copy = Input(self.outputs, self.start, self.outputs.count if self.end is None else self.end)
-        copy.own = self.own.copy()
+        copy.own, copy.is_handled = self.own.copy(), self.is_handled
         return copy
 
     def prune(self) -> None:
@@ -191,17 +282,41 @@ class Input:
                     failures.append((batch, index))
         return list(dict.fromkeys(failures)) if failures else failures
 
-    def _failures(self) -> list[tuple[Batch, int]]:
-        """Batches with their numbers of failed records."""
-        failures = [(batch, 1) for batch, _ in own] if (own := self._own_failures()) else []
-        if self.end is not None and self.start != self.end:
-            failures += self.outputs.failures(self.start, self.end)
-        return failures
+    def _failure(self) -> RecordsLost | None:
+        """The failures that forbid the acknowledgement. For a handler, those for which it is blamed come first."""
+        failures = (
+            {} if self.end is None or self.start == self.end else dict(self.outputs.failures(self.start, self.end))
+        )
+        failures.update(dict.fromkeys(self._own_failures(), _Sender.NO_HANDLER))
+        if not failures:
+            return None
+        if not self.is_handled:
+            return lost_records((batch, 1) for batch, _ in failures)
+        nearest = min(failures.values())
+        lost = lost_records((batch, 1) for (batch, _), sender in failures.items() if sender is nearest)
+        if nearest is not _Sender.NO_HANDLER:
+            setattr(lost, _NEIGHBOURS_MARK if nearest is _Sender.RUNNING_HANDLER else _LEFTOVER_MARK, True)
+        return lost
+
+    def _passing(self) -> list[Batch]:
+        """Failed batches of which it is too early to say whether those who were waiting will see the failure."""
+        batches = [sent.leaf(index)[0] for sent, index in self.own if sent.error is not None or sent.parts]
+        if self.end is not None:
+            batches += [entry.batch for entry in self.outputs.failed(self.start, self.end)]
+        return [batch for batch in batches if batch.error is not None and batch.claimed and not batch.is_passed_on]
+
+    def _pass_on(self, batches: list[Batch], turns: int, callback: Callback) -> None:
+        if turns:
+            asyncio.get_running_loop().call_soon(self._pass_on, batches, turns - 1, callback)
+            return
+        for batch in batches:
+            batch.is_passed_on = True
+        self.when_finished(callback)
 
     @property
     def is_confirmed(self) -> bool:
         """Whether a closed input may be acknowledged now."""
-        return self._unfinished() is None and not self._failures()
+        return self._unfinished() is None and not self._passing() and self._failure() is None
 
     def take_own_failure(self) -> RecordsLost | None:
         """Take the failures of the handler's sends, for a flush in that handler."""
@@ -214,12 +329,14 @@ class Input:
         """Call back on the running event loop, possibly at once, when the outputs of a closed input have ended."""
         if (batch := self._unfinished()) is not None:
             _Wakeup.add(batch, self, callback)
-        elif failures := self._failures():
+        elif passing := self._passing():
+            self._pass_on(passing, PASSING_TURNS, callback)
+        elif (lost := self._failure()) is not None:
             # The input is delivered again, so closing the producer need not report the handler's records as lost.
             for failed, index in self._own_failures():
                 failed.claimed.add(index)
                 failed.abandoned.add(index)
-            callback(self, lost_records(failures))
+            callback(self, lost)
         else:
             callback(self, None)
 
@@ -228,6 +345,11 @@ class Input:
         result: asyncio.Future[RecordsLost | None] = asyncio.get_running_loop().create_future()
         self.when_finished(lambda _, failure: None if result.done() else result.set_result(failure))
         return await result
+
+
+def _wake(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)
 
 
 class _Wakeup:
@@ -275,6 +397,6 @@ def running_input() -> Input | None:
 
 def begin_handling(outputs: Outputs) -> Input:
     """Open an input that owns the sends of the current task, and of the tasks and threads that inherit its context."""
-    handled = Input(outputs, outputs.count)
+    handled = Input(outputs, outputs.count, is_handled=True)
     _handled.set(handled)
     return handled

@@ -28,6 +28,7 @@ from logcluster.client.records import Headers, Key, RecordAck, RecordsLost, Valu
 from logcluster.client.schedules.calls import cancel
 from logcluster.client.schedules.scheduler import Scheduler
 from logcluster.client.schedules.timing import Timing
+from logcluster.client.send_calls import announced
 from logcluster.client.sending.accumulator import Accumulator, AccumulatorOptions, PartitionQueue
 from logcluster.client.sending.arguments import (
     ARGUMENT_ERRORS,
@@ -255,6 +256,7 @@ class Producer(Generic[Value, Key]):
 
     # Sending.
 
+    @announced
     async def send(  # noqa: PLR0913 - the record's fields
         self,
         topic: str,
@@ -512,6 +514,7 @@ class Producer(Generic[Value, Key]):
         self._context.origin.check()
         await cancel(schedule_id, context=self._context)
 
+    @announced
     async def send_many(
         self,
         topic: str,

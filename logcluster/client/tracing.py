@@ -23,6 +23,7 @@ from logcluster.client.futures import RecordFuture, SentRecords
 from logcluster.client.producer import Producer
 from logcluster.client.records import ConsumerRecord, Headers, RecordAck, RecordsLost, header_pairs
 from logcluster.client.schedules.timing import Timing
+from logcluster.client.send_calls import announced
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.client.typed.producer import TypedProducer
 from logcluster.model.errors import BufferFull, LogClusterError
@@ -160,6 +161,7 @@ class TracedProducer(Producer[Any, Any]):
     The span "send TOPIC" ends when its record is acknowledged or fails, whether or not the application waits for that.
     """
 
+    @announced
     async def send(  # noqa: PLR0913 - the record's fields
         self,
         topic: str,
@@ -228,6 +230,7 @@ class TracedProducer(Producer[Any, Any]):
         _end_with_outcome(span, future)
         return future
 
+    @announced
     async def send_many(
         self,
         topic: str,

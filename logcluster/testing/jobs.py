@@ -146,8 +146,10 @@ class JobRun:
         self._is_idle.clear()
         try:
             await self._runner(job)
-            if job._input is not None and (lost := await job._input.so_far().failure()) is not None:
-                raise lost
+            if job._input is not None:
+                await job._input.wait_for_calls()
+                if (lost := await job._input.so_far().failure()) is not None:
+                    raise lost
         except SystemExit as error:
             failure = JobExited(describe_error(error))
             self._note(job, failure)

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 from support.sim import backups
 
-from logcluster import MessageTooLarge, RecordsLost
+from logcluster import LogClusterError, MessageTooLarge, RecordsLost
 
 COUNT, BAD = 8, 5
 TOO_LARGE = random.Random(1).randbytes(5_000)
@@ -243,7 +243,7 @@ async def redelivered(client):
 
 
 @pytest.mark.parametrize("way", ["return", "ack", "flush", "task"])
-def test_only_the_job_whose_send_failed_is_retried(way):
+def test_only_the_job_whose_send_failed_counts_a_failure(way):
     async def script(client, producer):
         async def send(job):
             producer.send_nowait("out", output_of(job))
@@ -259,7 +259,7 @@ def test_only_the_job_whose_send_failed_is_retried(way):
         async with client.queue("in", group="g") as queue:
             await queue.process(handle, concurrency=COUNT)
         assert queue.failed_count == 1
-        assert await redelivered(client) == [(BAD, True)]
+        assert [offset for offset, has_failed in await redelivered(client) if has_failed] == [BAD]
         await producer.close()
 
     play(script)
@@ -304,5 +304,113 @@ def test_a_send_outside_handlers_counts_for_the_jobs_that_are_running():
             producer.send_nowait("out", TOO_LARGE)
             await processing
         assert await redelivered(client) == [(BAD, True)]
+
+    play(script)
+
+
+@pytest.mark.parametrize("way", ["return", "ack", "transaction"])
+def test_a_job_is_released_when_another_handler_s_send_fails(way):
+    async def script(client, producer):
+        async def handle(job):
+            await asyncio.sleep(1)
+            queue.stop()
+            if job.offset == BAD:
+                producer.send_nowait("out", TOO_LARGE)
+            await asyncio.sleep(1)
+            if way == "ack":
+                await job.ack()
+            elif way == "transaction":
+                async with client.producer(transactional_id=f"x{job.offset}") as own, own.transaction() as transaction:
+                    await transaction.ack(job)
+
+        async with client.queue("in", group="g") as queue:
+            await queue.process(handle, concurrency=COUNT)
+        assert queue.failed_count == 1
+        assert sorted(await redelivered(client)) == [(offset, offset == BAD) for offset in range(COUNT)]
+
+    play(script)
+
+
+@pytest.mark.parametrize("has_returned", [False, True])
+@pytest.mark.parametrize("action", ["skip", "dead-letter"])
+def test_another_handler_s_failure_repeats_a_record_without_consulting_on_error(action, has_returned):
+    async def script(client, producer):
+        calls, failures = [], []
+
+        async def handle(record):
+            calls.append(record.offset)
+            if record.offset == BAD:
+                asyncio.get_running_loop().call_later(1, producer.send_nowait, "out", TOO_LARGE)
+            await asyncio.sleep(0 if record.offset == BAD and has_returned else 2)
+
+        def decide(failed):
+            failures.append(failed.record.offset)
+            return action
+
+        async with client.consumer("in", group="g") as consumer:
+            asyncio.get_running_loop().call_later(60, consumer.stop)
+            await consumer.process(handle, concurrency=COUNT, on_error=decide)
+        assert failures == ([] if has_returned else [BAD])
+        assert [calls.count(offset) for offset in range(COUNT)] == [1 if n == BAD else 2 for n in range(COUNT)]
+        assert await committed(client) == COUNT
+
+    play(script)
+
+
+async def time_out_behind_shield(producer):
+    with suppress(TimeoutError):
+        await asyncio.wait_for(asyncio.shield(producer.send_nowait("nowhere", b"x")), 0.001)
+
+
+def in_task(send):
+    async def start(producer):
+        return asyncio.ensure_future(send(producer))
+
+    return start
+
+
+def caught(wait):
+    async def send(producer):
+        with suppress(MessageTooLarge):
+            await wait(producer.send("out", TOO_LARGE))
+
+    return send
+
+
+UNSEEN = {
+    "shield": time_out_behind_shield,
+    "task": in_task(lambda producer: producer.send("out", TOO_LARGE)),
+    "task of many": in_task(lambda producer: producer.send_many("out", [TOO_LARGE])),
+    "task that is refused": in_task(lambda producer: producer.send("out", b"x", partition=-2)),
+}
+SEEN = {
+    "awaited shield": caught(asyncio.shield),
+    "awaited task": caught(asyncio.ensure_future),
+    "wait_for": caught(lambda send: asyncio.wait_for(send, 60)),
+    "gather": caught(lambda send: asyncio.gather(send, return_exceptions=True)),
+}
+
+
+@pytest.mark.parametrize("reader", ["consumer", "queue"])
+@pytest.mark.parametrize("way", [*UNSEEN, *SEEN])
+def test_a_failure_in_a_task_is_taken_only_if_somebody_sees_it(way, reader):
+    async def script(client, producer):
+        tasks, failures = [], []
+
+        async def handle(record):
+            if record.offset == COUNT - 1:
+                source.stop()
+                tasks.append(await (UNSEEN | SEEN)[way](producer))
+
+        async with getattr(client, reader)("in", group="g") as source:
+            try:
+                await source.process(handle)
+            except LogClusterError as error:
+                failures.append(error)
+        if reader == "queue":
+            assert source.failed_count == len(await redelivered(client)) == (way in UNSEEN)
+        else:
+            assert len(failures) == COUNT - await committed(client) == (way in UNSEEN)
+        await asyncio.gather(*filter(None, tasks), return_exceptions=True)
 
     play(script)

@@ -28,6 +28,7 @@ from logcluster.client.error_text import describe_error
 from logcluster.client.handler_threads import run_handler
 from logcluster.client.handlers import CONCURRENCY_MAX, is_coroutine_handler
 from logcluster.client.misuse import is_misuse, misuse
+from logcluster.client.outputs import is_neighbours
 from logcluster.client.queue.delivery import ThreadDelivery
 from logcluster.client.records import place_of
 from logcluster.client.tracebacks import format_stack
@@ -244,7 +245,7 @@ class Jobs:
         if not isinstance(error, Exception):
             cause, error = error, JobExited(describe_error(error))
             error.__cause__ = cause
-        if not is_misuse(error) and not isinstance(error, JobStarved):
+        if not is_misuse(error) and not is_neighbours(error) and not isinstance(error, JobStarved):
             self.counts.count("timed_out" if job.is_overdue else "failed", self._loop.time() - job.started_s)
             logger.error("job failed: %s", place_of([job.record]), exc_info=error)
         return error

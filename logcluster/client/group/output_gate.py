@@ -146,8 +146,10 @@ class OutputGate:
         Raises:
             RecordsLost: one has failed.
         """
+        if (handled := running_input()) is not None:
+            await handled.wait_for_calls()
         inputs = list(self._held)
-        if (handled := running_input()) is not None and not (own := handled.so_far()).is_confirmed:
+        if handled is not None and not (own := handled.so_far()).is_confirmed:
             inputs.append(own)
         firsts = self._deliveries.open_records()
         in_hand = self._in_hand() if firsts and self._deliveries.manual is None else None

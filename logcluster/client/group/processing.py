@@ -20,7 +20,7 @@ from logcluster.client.group.failures import FailedRecords
 from logcluster.client.group.output_gate import OutputGate
 from logcluster.client.group.scheduler import Job, Lane, Scheduler
 from logcluster.client.handlers import HandlerRunner
-from logcluster.client.outputs import Input, begin_handling
+from logcluster.client.outputs import Input, begin_handling, is_leftover, is_neighbours
 from logcluster.client.records import ConsumerRecord, RecordsLost, place_of
 from logcluster.model.errors import ShuttingDown
 from logcluster.runtime.scope import TaskScope
@@ -282,6 +282,8 @@ class Processing:
         try:
             try:
                 await self._handler(job.record)
+                if handled.calls or handled.raised:
+                    await handled.wait_for_calls()
             finally:
                 self._running_count -= 1
                 handled.close()
@@ -293,7 +295,7 @@ class Processing:
             return
         if not handled.has_outputs:
             self._finish(job)
-        elif self._failed.always_stops or self._result.done():
+        elif (self._failed.always_stops and not handled.has_neighbours) or self._result.done():
             # After a failure everything from this record on is delivered again, so its key need not wait.
             self._gate.hold(handled, {job.lane.state: job.record.offset})
             self._finish(job)
@@ -311,12 +313,25 @@ class Processing:
         self._changed(job.lane)
 
     async def _handle_failure(self, job: Job, error: Exception) -> None:
-        if await self._failed.is_skipped(job.record, error, attempts=job.attempts) or job.is_stale:
+        if is_neighbours(error):
+            job.attempts -= 1
+            is_skipped = False
+        elif is_leftover(error) and not self._failed.always_stops:
+            # It may be another record's output, so this one must not be given up. It may also fail every time.
+            logger.warning(
+                "repeating %s, because a task of an earlier handler failed to send: %s", place_of([job.record]), error
+            )
+            is_skipped = False
+        else:
+            is_skipped = await self._failed.is_skipped(job.record, error, attempts=job.attempts)
+        if is_skipped or job.is_stale:
             self._finish(job)
             return
         self._scheduler.defer(job)
         if job.lane.is_ending:
             self._release(job.lane, lambda other: other is job)
+        elif is_neighbours(error):
+            self._retry(job)
         else:
             self._later(job, self._failed.delay_ms(job.attempts), partial(self._retry, job))
 

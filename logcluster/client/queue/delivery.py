@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVa
 
 from logcluster.client.error_text import safe_text
 from logcluster.client.misuse import is_misuse, misuse
+from logcluster.client.outputs import Input, is_neighbours
 from logcluster.client.records import ConsumerRecord, Key_co, Value_co
 from logcluster.client.tracebacks import format_traceback
 from logcluster.model.errors import InvalidRequest
@@ -20,7 +21,6 @@ from logcluster.record.priority import priority_of
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 
 if TYPE_CHECKING:
-    from logcluster.client.outputs import Input
     from logcluster.client.queue.leases import Lease
 
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, None]])
@@ -44,8 +44,8 @@ RETURN: Final = Outcome(pb.SETTLEMENT_KIND_RELEASE, is_returned=True)
 
 
 def failure(error: BaseException) -> Outcome:
-    """The outcome of work that ended with an exception; a usage error is not the record's failure."""
-    if is_misuse(error):
+    """The outcome of work that ended with an exception; a usage error or another handler's send is not counted."""
+    if is_misuse(error) or is_neighbours(error):
         return RETURN
     name = safe_text(type(error).__name__)
     return Outcome(pb.SETTLEMENT_KIND_RELEASE, error=name, reason=safe_text(error), traceback=format_traceback(error))

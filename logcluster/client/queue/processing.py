@@ -13,7 +13,7 @@ from logcluster.client.error_text import add_note, describe_error
 from logcluster.client.handler_limits import call_within, handler_limit
 from logcluster.client.handlers import HandlerRunner
 from logcluster.client.misuse import is_misuse
-from logcluster.client.outputs import Outputs, begin_handling
+from logcluster.client.outputs import Outputs, begin_handling, is_neighbours
 from logcluster.client.queue.delivery import ACCEPT, RETURN, Delivery, Outcome, failure
 from logcluster.client.queue.leases import Lease
 from logcluster.client.records import Key, Value, place_of
@@ -166,6 +166,8 @@ class Processing:
                         await handler(delivery)
                     finally:
                         del self._timeouts[key]
+            if (handled := delivery._input) is not None and (handled.calls or handled.raised):
+                await handled.wait_for_calls()
         except asyncio.CancelledError as error:
             task = asyncio.current_task()
             if task is None or task.cancelling():
@@ -181,6 +183,8 @@ class Processing:
         return ACCEPT
 
     def _failed(self, delivery: Delivery, error: BaseException) -> Outcome:
+        if is_neighbours(error):
+            return RETURN
         self._source.failed_count += 1
         logger.warning("the handler failed: %s: %r", place_of([delivery]), describe_error(error))
         return failure(error)

@@ -15,10 +15,11 @@ from logcluster.client.handlers import HandlerRunner, call_on_loop
 from logcluster.client.loop_yield import LOOP_HELD_MS_MAX, LoopYield
 from logcluster.client.misuse import RequiresAsyncWith, misuse
 from logcluster.client.option_checks import check_close_timeout
-from logcluster.client.outputs import Input
+from logcluster.client.outputs import Input, is_neighbours, running_input
 from logcluster.client.queue.delivery import (
     ACCEPT,
     RENEW,
+    RETURN,
     Delivery,
     Outcome,
     ThreadDelivery,
@@ -393,12 +394,17 @@ class Queue(Generic[Value_co, Key_co]):
         if isinstance(deliveries, Iterator):
             deliveries = list(deliveries)
         by_lease = self._by_lease(deliveries)
+        if outcome is ACCEPT and (handled := running_input()) is not None and (handled.calls or handled.raised):
+            await handled.wait_for_calls()
         if outcome is ACCEPT and (inputs := worker.confirming.unconfirmed(deliveries)):
             if transaction is None:
                 await self._accept_after_outputs(worker, inputs)
                 return
-            for opened in inputs:
+            for opened, some in inputs.items():
                 if (lost := await opened.failure()) is not None:
+                    if is_neighbours(lost):
+                        for delivery in some:
+                            _settle_automatically(worker, delivery, RETURN)
                     raise lost
         if outcome is RENEW and self._options.processing_timeout_ms is not None:
             worker.leases.taken(deliveries, self._clock.monotonic_ms())
@@ -616,7 +622,8 @@ class Queue(Generic[Value_co, Key_co]):
 
     def _outputs_ended(self, worker: Worker, deliveries: Sequence[Delivery], lost: RecordsLost | None) -> None:
         (delivery,) = deliveries
-        if lost is not None and automatic_outcome(delivery._lease, delivery.offset, ACCEPT) is ACCEPT:
+        is_blamed = lost is not None and not is_neighbours(lost)
+        if lost is not None and is_blamed and automatic_outcome(delivery._lease, delivery.offset, ACCEPT) is ACCEPT:
             self.failed_count += 1
             logger.warning("a send of the handler failed: %s: %s", place_of(deliveries), lost.message)
         _settle_automatically(worker, delivery, ACCEPT if lost is None else failure(lost))

@@ -26,6 +26,13 @@ class Waiter(Protocol):
     def set_result(self, result: None, /) -> None: ...
 
 
+class Taker(Protocol):
+    """Where the failure of a record was raised."""
+
+    @property
+    def has_seen(self) -> bool: ...
+
+
 class Place(Protocol):
     """Where a batch can be waited for."""
 
@@ -87,6 +94,7 @@ class Batch:
         "error",
         "is_closed",
         "is_done",
+        "is_passed_on",
         "last_error",
         "leader_epoch",
         "log_append_time_ms",
@@ -98,6 +106,7 @@ class Batch:
         "producer_epoch",
         "producer_id",
         "reset_count",
+        "takers",
         "topic",
         "unknown_error",
         "waiters",
@@ -132,6 +141,9 @@ class Batch:
         """Records whose outcome somebody asked for."""
         self.abandoned: set[int] = set()
         """Claimed records whose outcome the application has not received, for example after a cancelled wait."""
+        self.takers: dict[int, Taker] = {}
+        self.is_passed_on = False
+        """Its failure has had the time to reach those who were waiting for it."""
         self.attempts = 0
         self.reset_count = 0
         self.order: tuple[int, ...] = ()
@@ -168,9 +180,15 @@ class Batch:
 
     def is_taken(self, index: int) -> bool:
         """Whether the application has received the outcome of a record, or is waiting for it."""
-        return index in self.claimed and index not in self.abandoned
+        if index not in self.claimed or index in self.abandoned:
+            return False
+        return index not in self.takers or self.takers[index].has_seen
 
-    def take(self, index: int) -> None:
+    def take(self, index: int, taker: Taker | None = None) -> None:
+        if taker is None:
+            self.takers.pop(index, None)
+        else:
+            self.takers[index] = taker
         self.claimed.add(index)
         self.abandoned.discard(index)
 

@@ -19,6 +19,7 @@ from logcluster.client.handler_threads import call_and_wait, is_handler_thread, 
 from logcluster.client.producer import TURN_RECORDS_MAX, Producer
 from logcluster.client.records import Headers, RecordAck
 from logcluster.client.schedules.timing import Timing
+from logcluster.client.send_calls import announced
 from logcluster.client.sending.arguments import checked_record, checked_timestamp, key_and_value
 from logcluster.client.sending.chunks import RECORD_OVERHEAD_BYTES
 from logcluster.client.transactions.producer import TransactionalProducer
@@ -82,6 +83,7 @@ class TypedProducer(Producer[Any, Any]):
 
     _formats: Formats
 
+    @announced
     async def send(  # noqa: PLR0913 - the record's fields
         self,
         topic: str,
@@ -149,6 +151,7 @@ class TypedProducer(Producer[Any, Any]):
             message_id=message_id,
         )
 
+    @announced
     async def send_many(
         self,
         topic: str,
