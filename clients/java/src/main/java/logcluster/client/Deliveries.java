@@ -49,6 +49,9 @@ final class Deliveries<T> {
     /** Null unless the application has the record, which it may even if that is dropped. */
     Sends.Window window;
 
+    /** Has its handler called again. Null unless {@code process} has handed it out. */
+    Runnable repeat;
+
     long openedAt;
 
     /** Whether the present stream has delivered it. */
@@ -151,12 +154,14 @@ final class Deliveries<T> {
   void complete(Delivery<T> delivery) {
     delivery.state = State.DONE;
     delivery.message = null;
+    delivery.repeat = null;
     advance(delivery.partition);
   }
 
   void drop(Delivery<T> delivery) {
     delivery.state = State.DROPPED;
     delivery.message = null;
+    delivery.repeat = null;
   }
 
   /** Forgets this record and the later ones of its partition. The stream must then be ended. */

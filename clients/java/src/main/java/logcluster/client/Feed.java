@@ -253,17 +253,21 @@ final class Feed<T> {
     }
   }
 
-  private void onOutputs(Delivery<T> delivery, LogClusterException error) {
+  private void onOutputs(Delivery<T> delivery, Sends.Fault fault) {
     if (delivery.state != State.FINISHED) {
       return;
     }
-    if (error == null) {
+    if (fault == null) {
       complete(delivery);
       return;
     }
-    failedOutput = failedOutput == null ? error : failedOutput;
-    deliveries.rewind(delivery);
-    reopen();
+    if (fault.isForeign() && delivery.repeat != null) {
+      delivery.repeat.run();
+    } else {
+      failedOutput = failedOutput == null ? fault.error() : failedOutput;
+      deliveries.rewind(delivery);
+      reopen();
+    }
     notifyAll();
   }
 

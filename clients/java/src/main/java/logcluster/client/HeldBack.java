@@ -10,13 +10,13 @@ final class HeldBack<I> {
 
   private final Queue<Entry<I>> entries = new ArrayDeque<>();
   private final Signal signal;
-  private final BiConsumer<I, LogClusterException> decided;
+  private final BiConsumer<I, Sends.Fault> decided;
 
   /**
    * @param signal raised when it is time to poll
    * @param decided gets each input with the failure of its sends, or null
    */
-  HeldBack(Signal signal, BiConsumer<I, LogClusterException> decided) {
+  HeldBack(Signal signal, BiConsumer<I, Sends.Fault> decided) {
     this.signal = signal;
     this.decided = decided;
   }
@@ -54,7 +54,7 @@ final class HeldBack<I> {
     while (!entries.isEmpty()) {
       var entry = entries.remove();
       entry.window.release();
-      decided.accept(entry.input, reason);
+      decided.accept(entry.input, new Sends.Fault(reason, false));
     }
   }
 

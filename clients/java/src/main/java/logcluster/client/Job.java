@@ -58,7 +58,10 @@ public final class Job<T> {
     return deliveryCount;
   }
 
-  /** Waits for the job's sends, and finishes it. Throws if one has failed unnoticed. */
+  /**
+   * Waits for the client's sends, and finishes the job. Throws if one has failed unnoticed: {@code
+   * LeaseExpired} if that was another handler's, as the job is then given back.
+   */
   public void ack() {
     settle(action(SETTLE_ACTION_ACKNOWLEDGE, ""));
   }

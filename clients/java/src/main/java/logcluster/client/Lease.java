@@ -6,6 +6,7 @@ import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_FINISHED;
 import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_TOO_LONG;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_ACKNOWLEDGE;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_EXTEND;
+import static logcluster.v1.SettleAction.SETTLE_ACTION_RELEASE;
 
 import io.grpc.Deadline;
 import java.util.List;
@@ -53,7 +54,7 @@ final class Lease implements Job.Holder {
   @Override
   public void apply(ReceiptAction.Builder action) {
     if (action.getAction() == SETTLE_ACTION_ACKNOWLEDGE) {
-      window.await();
+      awaitSends();
     }
     if (isRevoked()) {
       throw expired();
@@ -68,7 +69,7 @@ final class Lease implements Job.Holder {
 
   @Override
   public boolean commit(List<? extends Output<?>> outputs) {
-    window.await();
+    awaitSends();
     synchronized (this) {
       if (revoked) {
         return false;
@@ -81,6 +82,18 @@ final class Lease implements Job.Holder {
       return committed;
     } finally {
       onEnding(committed);
+    }
+  }
+
+  /** Throws a send's failure. If that is another handler's, it gives up the lease instead. */
+  private void awaitSends() {
+    var fault = window.await();
+    if (fault != null && !fault.isForeign()) {
+      throw fault.error().copy();
+    }
+    if (fault != null && !isRevoked()) {
+      Threads.get(end(Job.action(SETTLE_ACTION_RELEASE, "")));
+      revoke();
     }
   }
 

@@ -2,6 +2,7 @@ package logcluster.client;
 
 import static java.lang.System.Logger.Level.WARNING;
 import static java.util.Comparator.comparing;
+import static java.util.Comparator.comparingLong;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.google.protobuf.ByteString;
@@ -43,6 +44,9 @@ final class Processor<T> {
 
     /** Whether its handler has failed, and it keeps its slot only until the rule has decided. */
     boolean isJudged;
+
+    /** From the start of its handler until {@link #release}. */
+    boolean isStarted;
 
     Task(Delivery<T> delivery) {
       this.delivery = delivery;
@@ -243,7 +247,7 @@ final class Processor<T> {
           return null;
         }
       }
-      var task = runnable.poll();
+      var task = firstOfKey(runnable.poll());
       if (task == null) {
         return null;
       } else if (task.delivery.state != State.WAITING) {
@@ -253,10 +257,42 @@ final class Processor<T> {
       feed.handOut(task.delivery);
       task.invocation = new Invocation(task.delivery.window);
       task.isJudged = false;
+      task.isStarted = true;
+      task.delivery.repeat = () -> repeat(task);
       running.add(task);
       return new Attempt(task, handler);
     }
     return null;
+  }
+
+  /** Lets a repeated record go ahead of a later one that has got its key but not started. */
+  private Task firstOfKey(Task task) {
+    var behind = task == null || task.key == null ? null : keys.get(task.key);
+    if (behind == null
+        || behind.isEmpty()
+        || behind.element().delivery.offset >= task.delivery.offset) {
+      return task;
+    }
+    behind.add(task);
+    return behind.remove();
+  }
+
+  /** Runs a finished record again, because another handler's failed send may be its output. */
+  private void repeat(Task task) {
+    var delivery = task.delivery;
+    if (isDraining() || !delivery.isCurrent) {
+      deliveries.drop(delivery);
+    } else if (!isActive()) {
+      deliveries.rewind(delivery);
+      feed.reopen();
+    } else {
+      delivery.state = State.WAITING;
+      task.due = Deadline.after(0, MILLISECONDS);
+      if (!task.isStarted) {
+        forgetDropped();
+        admit(task);
+      }
+    }
   }
 
   private void admit(Task task) {
@@ -266,7 +302,7 @@ final class Processor<T> {
       return;
     }
     if (task.key != null) {
-      keys.put(task.key, new ArrayDeque<>(1));
+      keys.put(task.key, new PriorityQueue<>(1, comparingLong(each -> each.delivery.offset)));
     }
     runnable.add(task);
   }
@@ -375,6 +411,7 @@ final class Processor<T> {
 
   /** Passes the key on, unless the record is to be retried. */
   private void release(Task task) {
+    task.isStarted = false;
     forgetDropped();
     switch (task.delivery.state) {
       case WAITING -> retries.add(task);

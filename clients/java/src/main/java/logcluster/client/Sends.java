@@ -12,19 +12,29 @@ import java.util.concurrent.CompletableFuture;
 /**
  * Knows which of a client's sends each acknowledgement must wait for.
  *
- * <p>A handler's sends belong to its own input. All others are numbered, and count for every input
- * whose {@link Window} includes their number. This monitor is always the last one to be taken.
+ * <p>Sends are numbered, and count for every input whose {@link Window} includes their number,
+ * because one handler may send for another. A send's owner only decides who is to blame. This
+ * monitor is always the last one to be taken.
  */
 final class Sends {
   /** The window of the handler that this thread runs, or whose callback it runs. */
   static final ThreadLocal<Window> HANDLER = new ThreadLocal<>();
+
+  /**
+   * Why an input cannot be acknowledged.
+   *
+   * @param isForeign whether only sends of other handlers have failed
+   */
+  record Fault(LogClusterException error, boolean isForeign) {}
 
   private static final long UNNUMBERED = -1;
 
   private final TreeSet<Long> pending = new TreeSet<>();
 
   /** The failures that nobody has taken, and that a window may still include. */
-  private final TreeMap<Long, Send> failed = new TreeMap<>();
+  private final TreeMap<Long, Send> failedUnowned = new TreeMap<>();
+
+  private final TreeMap<Long, Send> failedOwned = new TreeMap<>();
 
   /** How many windows begin at each number. */
   private final TreeMap<Long, Integer> starts = new TreeMap<>();
@@ -41,15 +51,15 @@ final class Sends {
   /** Registers a send of the calling thread. */
   Send start(Producer<?> producer) {
     var owner = HANDLER.get();
-    return owner == null ? startShared(producer) : owner.start(producer);
+    return owner == null ? start(producer, null) : owner.start(producer);
   }
 
-  private synchronized Send startShared(Producer<?> producer) {
-    if (starts.isEmpty()) {
+  private synchronized Send start(Producer<?> producer, Window owner) {
+    if (owner == null && starts.isEmpty()) {
       return new Send(producer, null, UNNUMBERED);
     }
     pending.add(next);
-    return new Send(producer, null, next++);
+    return new Send(producer, owner, next++);
   }
 
   private void wake() {
@@ -76,7 +86,7 @@ final class Sends {
       synchronized (Sends.this) {
         ownPending++;
         ownCallbacks++;
-        return new Send(producer, this, UNNUMBERED);
+        return Sends.this.start(producer, this);
       }
     }
 
@@ -112,12 +122,22 @@ final class Sends {
       if (!ownFailures.isEmpty()) {
         return ownFailures.iterator().next();
       }
-      var shared = failed.ceilingEntry(start);
-      return shared == null || shared.getKey() >= limit ? null : shared.getValue();
+      var unowned = firstIn(failedUnowned, limit);
+      return unowned != null ? unowned : firstIn(failedOwned, limit);
     }
 
-    /** Waits for the sends so far, and throws a failure that nobody has taken. */
-    void await() {
+    private Send firstIn(TreeMap<Long, Send> failures, long limit) {
+      var first = failures.ceilingEntry(start);
+      return first == null || first.getKey() >= limit ? null : first.getValue();
+    }
+
+    private Fault fault(long limit) {
+      var send = firstFailure(limit);
+      return send == null ? null : new Fault(send.error, send.isOwned() && send.owner != this);
+    }
+
+    /** Waits for the sends so far. Returns a failure that nobody has taken, or null. */
+    Fault await() {
       var signal = new Signal();
       long limit;
       synchronized (Sends.this) {
@@ -126,11 +146,7 @@ final class Sends {
       while (true) {
         synchronized (Sends.this) {
           if (isDecided(limit, Producer.isCallback(), signal)) {
-            var failure = firstFailure(limit);
-            if (failure != null) {
-              throw failure.error.copy();
-            }
-            return;
+            return fault(limit);
           }
         }
         signal.await(Long.MAX_VALUE);
@@ -149,7 +165,7 @@ final class Sends {
           send.wasFlushed = true;
           send.take();
         }
-        for (var send : own.isEmpty() ? failed.subMap(start, end).values() : own) {
+        for (var send : own.isEmpty() ? failedUnowned.subMap(start, end).values() : own) {
           if (send.producer == producer) {
             return send.error;
           }
@@ -159,17 +175,19 @@ final class Sends {
     }
 
     /** Ends the tracking. Returns a failure that nobody has taken, or null. */
-    LogClusterException release() {
+    Fault release() {
       synchronized (Sends.this) {
-        var failure = firstFailure(end);
+        var fault = fault(end);
         if (!released) {
           released = true;
           starts.compute(start, (number, count) -> count == 1 ? null : count - 1);
-          if (!failed.isEmpty()) {
-            failed.headMap(starts.isEmpty() ? next : starts.firstKey()).clear();
+          if (!failedUnowned.isEmpty() || !failedOwned.isEmpty()) {
+            long oldest = starts.isEmpty() ? next : starts.firstKey();
+            failedUnowned.headMap(oldest).clear();
+            failedOwned.headMap(oldest).clear();
           }
         }
-        return failure == null ? null : failure.error;
+        return fault;
       }
     }
   }
@@ -196,7 +214,11 @@ final class Sends {
     }
 
     private boolean isTracked() {
-      return owner != null || number != UNNUMBERED;
+      return number != UNNUMBERED;
+    }
+
+    private TreeMap<Long, Send> failures() {
+      return isOwned() ? failedOwned : failedUnowned;
     }
 
     boolean isOwned() {
@@ -216,12 +238,11 @@ final class Sends {
       }
       synchronized (Sends.this) {
         error = failure == null ? null : failure.of(this);
-        if (owner == null) {
-          pending.remove(number);
-          if (error != null && !starts.isEmpty() && starts.firstKey() <= number) {
-            failed.put(number, this);
-          }
-        } else {
+        pending.remove(number);
+        if (error != null && !starts.isEmpty() && starts.firstKey() <= number) {
+          failures().put(number, this);
+        }
+        if (owner != null) {
           owner.ownPending--;
           if (error != null) {
             if (owner.ownFailures.isEmpty()) {
@@ -256,9 +277,8 @@ final class Sends {
     /** Leaves the failure to the application, which has seen it. */
     void take() {
       synchronized (Sends.this) {
-        if (owner == null) {
-          failed.remove(number);
-        } else if (!owner.ownFailures.isEmpty()) {
+        failures().remove(number);
+        if (owner != null && !owner.ownFailures.isEmpty()) {
           owner.ownFailures.remove(this);
         }
         wake();

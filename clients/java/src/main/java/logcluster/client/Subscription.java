@@ -224,8 +224,9 @@ public final class Subscription<T> extends Resource implements Iterable<Message<
     synchronized (feed) {
       window = inputs.get(0).window;
     }
-    if (window != null) {
-      window.await();
+    var fault = window == null ? null : window.await();
+    if (fault != null) {
+      throw fault.error().copy();
     }
     synchronized (feed) {
       // The commit covers the earlier records of each partition, too.

@@ -387,10 +387,13 @@ public final class Worker<T> extends Resource {
     }
   }
 
-  private void onOutputs(Task task, LogClusterException error) {
-    if (error == null) {
+  private void onOutputs(Task task, Sends.Fault fault) {
+    if (fault == null) {
       settle(task, Job.action(SETTLE_ACTION_ACKNOWLEDGE, ""));
+    } else if (fault.isForeign()) {
+      settle(task, Job.action(SETTLE_ACTION_RELEASE, ""));
     } else {
+      var error = fault.error();
       Client.LOG.log(WARNING, "Retrying " + task.name + ", because a send has failed", error);
       settle(task, Job.failure(SETTLE_ACTION_RETRY, error));
     }

@@ -1,7 +1,7 @@
 package logcluster.test;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
-import static logcluster.v1.MessagingServiceGrpc.getSubscribeMethod;
+import static logcluster.v1.MessagingServiceGrpc.getSendBatchesMethod;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -41,17 +41,14 @@ class ProcessTest extends FakeStream {
 
   /** Each handler ignores interrupts, and ends as the test says. */
   private void process(Consumer<ProcessOptions<String>> options) {
-    processing =
-        background(
-            () ->
-                subscription.process(
-                    message -> {
-                      var gate = new CompletableFuture<Void>();
-                      gates.put(message.offset(), gate);
-                      started.add(message.offset());
-                      gate.join();
-                    },
-                    options));
+    processing = background(() -> subscription.process(message -> hold(message.offset()), options));
+  }
+
+  private void hold(long offset) {
+    var gate = new CompletableFuture<Void>();
+    gates.put(offset, gate);
+    started.add(offset);
+    gate.join();
   }
 
   /** Delivers a record for each letter, which is its key. */
@@ -246,31 +243,66 @@ class ProcessTest extends FakeStream {
     assertEquals(List.of(0L), acknowledged(stream.later));
   }
 
-  @Test
-  void aFailedSendFailsOnlyItsOwnRecordAndEndsProcessing() throws Exception {
+  /** The handler of record 0 makes a send, and keeps running. */
+  private void processWithSend(String keys, String value) throws Exception {
     var out = failingProducer();
-    var hasFailed = new CompletableFuture<Void>();
-    deliver("ab");
+    var allOpen = new CompletableFuture<Void>();
     processing =
         background(
             () ->
                 subscription.process(
                     message -> {
-                      if (message.offset() == 1) {
-                        out.send(null, "?");
-                        hasFailed.complete(null);
+                      if (message.offset() == 0) {
+                        allOpen.get();
+                        out.send(null, value);
                       }
-                      hasFailed.get();
+                      hold(message.offset());
                     },
                     o -> o.concurrency(2)));
+    deliver(keys);
+    assertStarts(1L);
+    allOpen.complete(null);
+    assertStarts(0L);
+  }
+
+  @Test
+  void aFailedSendIsAnErrorForItsOwnRecordAndRepeatsTheOthers() throws Exception {
+    processWithSend("abb", "?");
+    finish(1);
+    assertStarts(1L);
+    finish(1);
+    assertStarts(2L);
+    finish(2);
+    finish(0);
     assertEquals("InvalidRecord", errorOf(processing).name());
-    var reading = async(() -> subscription.next(1));
-    while (!reading.isDone()) {
-      if (wasCalled(getSubscribeMethod())) {
-        accept(0, 1);
-      }
-      Thread.sleep(5);
-    }
-    assertEquals(1, reading.get().get(0).offset());
+    assertReopensAfter();
+  }
+
+  @Test
+  void aLateFailureRepeatsARecordAheadOfTheRestOfItsKey() throws Exception {
+    processWithSend("abbb", "ok");
+    finish(1);
+    assertStarts(2L);
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
+    assertNoneStarts();
+    finish(2);
+    assertStarts(1L);
+    finish(1);
+    assertStarts(3L);
+    finish(3);
+    finish(0);
+    assertEquals("InvalidRecord", errorOf(processing).name());
+  }
+
+  @Test
+  void aRecallGivesUpARepetition() throws Exception {
+    processWithSend("ab", "?");
+    recall();
+    assertNoneStarts();
+    finish(1);
+    assertNoneStarts();
+    finish(0);
+    assertEquals("InvalidRecord", errorOf(processing).name());
+    assertReopensAfter();
   }
 }

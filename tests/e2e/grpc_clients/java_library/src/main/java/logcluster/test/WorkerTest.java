@@ -23,6 +23,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import logcluster.client.Client;
@@ -393,6 +394,43 @@ class WorkerTest extends FakeBroker {
         });
     take(getSendBatchesMethod()).refuse("InvalidRecord", false);
     assertEquals("InvalidRecord:", expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE).getReason());
+  }
+
+  @Test
+  void aFailedSendRetriesItsOwnJobAndReleasesTheOthers() throws Exception {
+    var out = failingProducer();
+    var allOpen = new CountDownLatch(5);
+    var sent = new CompletableFuture<Void>();
+    var refusal = new CompletableFuture<String>();
+    var committed = new CompletableFuture<Boolean>();
+    start(
+        new Worker.Options("g", 5),
+        jobs(0, 5, true),
+        job -> {
+          allOpen.countDown();
+          allOpen.await();
+          if (job.message().offset() == 0) {
+            out.send(null, "ok");
+            sent.complete(null);
+          }
+          sent.get();
+          switch ((int) job.message().offset()) {
+            case 1 -> refusal.complete(assertThrows(LogClusterException.class, job::ack).name());
+            case 2 -> committed.complete(job.transact(List.of()));
+            case 3 -> out.send(null, "?");
+            default -> {}
+          }
+        });
+    var sending = take(getSendBatchesMethod());
+    assertWaiting(refusal);
+    assertFalse(wasCalled(getSettleMethod()));
+    sending.refuse("InvalidRecord", false);
+    var retry = SETTLE_ACTION_RETRY;
+    var release = SETTLE_ACTION_RELEASE;
+    assertEquals(
+        Map.of("0", retry, "1", release, "2", release, "3", retry, "4", release), settle(5));
+    assertEquals("LeaseExpired", refusal.get());
+    assertFalse(committed.get());
   }
 
   @Test
