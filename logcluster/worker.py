@@ -193,7 +193,11 @@ def blocking_client() -> BlockingClient:
     clients = _clients()
     with clients.blocking_lock:
         if clients.blocking is None:
-            clients.blocking = clients.closing.enter_context(BlockingClient(clients.connect()))
+            other = clients.connect()
+            blocking = clients.closing.enter_context(BlockingClient(other))
+            if clients.own._context is not None and other._context is not None:
+                clients.own._context.outputs.add_partner(other._context.outputs)
+            clients.blocking = blocking
         return clients.blocking
 
 

@@ -70,7 +70,7 @@ class _Entry:
 
     def untaken(self, start: int, end: int) -> list[int]:
         is_taken = self.batch.is_taken
-        return [index for index, number in self.numbers.items() if start <= number < end and not is_taken(index)]
+        return [index for index, number in self.numbers.copy().items() if start <= number < end and not is_taken(index)]
 
 
 class Outputs:
@@ -81,12 +81,16 @@ class Outputs:
     Attributes:
         count: the number of the next send. Other threads read it.
         handlers_count: how many of the sends had the context of a handler.
-        readers: the open group consumers and queues. Without one, these sends are not noted.
+        readers: the open group consumers and queues. Without one, sends are noted only if `is_partner`.
+        partner: the log of a client in another thread, whose sends count for this client's handlers too. Methods that
+            only read a log therefore iterate over copies.
     """
 
     def __init__(self) -> None:
         self.count = self.handlers_count = 0
         self.readers: dict[Reader, None] = {}
+        self.partner: Outputs | None = None
+        self.is_partner = False
         self._pending: dict[Batch, _Entry] = {}
         self._failed: list[_Entry] = []
         self._failed_end = 0
@@ -95,6 +99,15 @@ class Outputs:
     def add_reader(self, reader: Reader) -> None:
         self.readers[reader] = None
 
+    def add_partner(self, partner: Outputs) -> None:
+        """Call this once, before the partner's first send."""
+        partner.is_partner = True
+        self.partner = partner
+
+    @property
+    def joint_handlers_count(self) -> int:
+        return self.handlers_count + (0 if self.partner is None else self.partner.handlers_count)
+
     def note(self, batch: Batch, index: int) -> None:
         """The application has added a record to an unfinished batch."""
         handled = _handled.get()
@@ -102,16 +115,16 @@ class Outputs:
             handled.own.append((batch, index))
             if len(handled.own) >= handled.prune_at and handled.outputs is self:
                 handled.prune()
-        if self.readers:
+        if self.readers or self.is_partner:
             number = self.count
             entry = self._pending.get(batch) or self._watch(batch, number)
             entry.numbers[index] = entry.last = number
-            self.count = number + 1
             if handled is not None:
                 entry.senders[index] = _Sender.RUNNING_HANDLER if handled.end is None else _Sender.RETURNED_HANDLER
                 self.handlers_count += 1
-                if handled.outputs is self:
+                if handled.outputs is self or handled.outputs.partner is self:
                     handled.known_count += 1
+            self.count = number + 1
 
     def _watch(self, batch: Batch, number: int) -> _Entry:
         entry = self._pending[batch] = _Entry(batch, number, self._finished)
@@ -148,7 +161,7 @@ class Outputs:
 
     def unfinished(self, start: int, end: int) -> Batch | None:
         """A batch that sends of this range are waiting for."""
-        for entry in self._pending.values():
+        for entry in list(self._pending.values()):
             if entry.first < end and entry.last >= start:
                 return entry.batch
         return None
@@ -157,7 +170,7 @@ class Outputs:
         """The failed batches that may have sends of this range."""
         if start >= self._failed_end:
             return []
-        return [entry for entry in self._failed if entry.first < end and entry.last >= start]
+        return [entry for entry in self._failed.copy() if entry.first < end and entry.last >= start]
 
     def failures(self, start: int, end: int) -> Iterator[tuple[tuple[Batch, int], _Sender]]:
         """The batch, index and context of each failed send of this range that nobody has taken."""
@@ -175,12 +188,14 @@ class Input:
     Attributes:
         start, end: the range of the client's sends that count; `end` is None while the input is open.
         own: the sends of its handler, to which clients on other event loops may append.
-        known_count: what `Outputs.handlers_count` would be without the sends of other handlers.
+        known_count: what `Outputs.joint_handlers_count` would be without the sends of other handlers.
         calls: its handler's unfinished calls of `send` and `send_many`, and whether each has started.
         raised: what such calls have raised, and where.
     """
 
     __slots__ = (
+        "_partner_start",
+        "_ranges",
         "_waiters",
         "calls",
         "end",
@@ -200,7 +215,9 @@ class Input:
         self.own: list[tuple[Batch, int]] = []
         self.prune_at = OWN_SENDS_MIN
         self.is_handled = is_handled
-        self.known_count = outputs.handlers_count
+        self.known_count = outputs.joint_handlers_count
+        self._partner_start = 0 if outputs.partner is None else outputs.partner.count
+        self._ranges = [] if end is None or start == end else [(outputs, start, end)]
         self.calls: dict[object, bool] = {}
         self.raised: list[tuple[Receiver, Exception]] = []
         self._waiters: list[asyncio.Future[None]] = []
@@ -243,20 +260,29 @@ class Input:
     @property
     def has_neighbours(self) -> bool:
         """Whether other handlers have sent anything since it was opened."""
-        return self.known_count != self.outputs.handlers_count
+        return self.known_count != self.outputs.joint_handlers_count
 
     def close(self) -> None:
         """Count no more sends."""
-        self.end = self.outputs.count
+        outputs, partner = self.outputs, self.outputs.partner
+        self.end = outputs.count
+        if self.start != self.end:
+            self._ranges.append((outputs, self.start, self.end))
+        if partner is not None and self._partner_start != partner.count:
+            self._ranges.append((partner, self._partner_start, partner.count))
 
     @property
     def has_outputs(self) -> bool:
-        return self.start != self.end or bool(self.own)
+        return bool(self._ranges or self.own)
 
     def so_far(self) -> Input:
         """A closed copy, for an acknowledgement before the handler has returned."""
-        copy = Input(self.outputs, self.start, self.outputs.count if self.end is None else self.end)
-        copy.own, copy.is_handled = self.own.copy(), self.is_handled
+        copy = Input(self.outputs, self.start, is_handled=self.is_handled)
+        copy.own, copy._partner_start = self.own.copy(), self._partner_start
+        if self.end is None:
+            copy.close()
+        else:
+            copy.end, copy._ranges = self.end, self._ranges
         return copy
 
     def prune(self) -> None:
@@ -271,7 +297,10 @@ class Input:
             batch = sent.leaf(index)[0] if sent.parts else sent
             if not batch.is_done or batch.parts:  # another thread may have moved it just now
                 return batch
-        return None if self.end is None or self.start == self.end else self.outputs.unfinished(self.start, self.end)
+        for log, start, end in self._ranges:
+            if (unfinished := log.unfinished(start, end)) is not None:
+                return unfinished
+        return None
 
     def _own_failures(self) -> list[tuple[Batch, int]]:
         failures = []
@@ -284,9 +313,7 @@ class Input:
 
     def _failure(self) -> RecordsLost | None:
         """The failures that forbid the acknowledgement. For a handler, those for which it is blamed come first."""
-        failures = (
-            {} if self.end is None or self.start == self.end else dict(self.outputs.failures(self.start, self.end))
-        )
+        failures = {send: sender for log, start, end in self._ranges for send, sender in log.failures(start, end)}
         failures.update(dict.fromkeys(self._own_failures(), _Sender.NO_HANDLER))
         if not failures:
             return None
@@ -301,8 +328,7 @@ class Input:
     def _passing(self) -> list[Batch]:
         """Failed batches of which it is too early to say whether those who were waiting will see the failure."""
         batches = [sent.leaf(index)[0] for sent, index in self.own if sent.error is not None or sent.parts]
-        if self.end is not None:
-            batches += [entry.batch for entry in self.outputs.failed(self.start, self.end)]
+        batches += [entry.batch for log, start, end in self._ranges for entry in log.failed(start, end)]
         return [batch for batch in batches if batch.error is not None and batch.claimed and not batch.is_passed_on]
 
     def _pass_on(self, batches: list[Batch], turns: int, callback: Callback) -> None:

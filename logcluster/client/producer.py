@@ -105,6 +105,7 @@ class Producer(Generic[Value, Key]):
         self._clock = context.clock
         self._cluster_clock = context.connections.cluster_clock
         self._buffer_size_bytes = options.buffer_size_bytes
+        self._outputs = context.outputs
         self._readers = context.outputs.readers
         self._is_open = False
         self._sender: Sender | None = None
@@ -420,7 +421,7 @@ class Producer(Generic[Value, Key]):
             raise
         batch.buffered_size_bytes += size_bytes
         accumulator.buffered_size_bytes = buffered_size_bytes
-        if self._readers or handled_input() is not None:
+        if self._readers or self._outputs.is_partner or handled_input() is not None:
             self._note_output(batch, index)
         return RecordFuture(batch, index, timestamp_ms)
 
@@ -632,7 +633,7 @@ class Producer(Generic[Value, Key]):
         except BufferFull:
             pass
         finally:
-            if self._readers or handled_input() is not None:
+            if self._readers or self._outputs.is_partner or handled_input() is not None:
                 for batch, index in sent.places(sent_count):
                     self._note_output(batch, index)
         return position

@@ -1,6 +1,8 @@
 """`logcluster.worker` in the pytest plugin's cluster, and tracebacks on their way from a queue's client."""
 
 import asyncio
+import threading
+from contextlib import suppress
 
 import pytest
 from support.client.queues import make, take
@@ -113,4 +115,24 @@ def test_a_job_fails_with_the_unchecked_send_of_another_client():
         with logcluster.sync.connect(cluster.bootstrap) as client, client.producer() as producer:
             producer.send("in", b"a")
         results = cluster.run_jobs(sends_nowhere, topic="in", group="g")
+    assert not results.succeeded and isinstance(results.failed[0].error, logcluster.RecordsLost)
+
+
+def sends_in_another_thread(job: logcluster.Delivery[str]) -> None:
+    def send_and_flush() -> None:
+        sends_nowhere(job)
+        with suppress(logcluster.RecordsLost):  # reports the failure, but does not take it
+            logcluster.worker.blocking_producer().flush()
+
+    thread = threading.Thread(target=send_and_flush)
+    thread.start()
+    thread.join()
+
+
+def test_a_job_fails_with_a_send_of_the_shared_blocking_client_outside_its_context():
+    with InProcessCluster() as cluster:
+        cluster.create_topic("in")
+        with logcluster.sync.connect(cluster.bootstrap) as client, client.producer() as producer:
+            producer.send("in", b"a")
+        results = cluster.run_jobs(sends_in_another_thread, topic="in", group="g")
     assert not results.succeeded and isinstance(results.failed[0].error, logcluster.RecordsLost)
