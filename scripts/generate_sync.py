@@ -208,7 +208,8 @@ class Writer:
             call: how the asynchronous one is reached, up to its name.
         """
         node = as_async(node)
-        decorators = [self.text(decorator) for decorator in node.decorator_list]
+        # `announced` concerns only coroutines.
+        decorators = [text for text in map(self.text, node.decorator_list) if text != "announced"]
         self.lines += [f"{indent}@{decorator}" for decorator in decorators]
         returned, expression = self._result(node, call + node.name, is_property="property" in decorators)
         self.lines.append(f"{indent}def {node.name}({self._parameters(node.args)}) -> {returned}:")

@@ -55,8 +55,8 @@ def incoming(record):
 
 def error_of(error):
     """`RecordsLost` is Python's wrapper for failures that nobody has taken."""
-    if isinstance(error, logcluster.RecordsLost) and error.__cause__ is not None:
-        error = error.__cause__
+    if isinstance(error, logcluster.RecordsLost):
+        error = error.exceptions[0]
     return {"name": type(error).__name__, "message": str(error)}
 
 
