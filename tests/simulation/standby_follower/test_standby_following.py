@@ -37,7 +37,8 @@ def test_topics_that_are_created_grown_changed_and_deleted_are_followed():
             await send(primary.client, "a", [b"4"], partition=2)
             await standby.caught_up()
             assert await standby.logs() == {**await primary.logs(), ("own", 0): (0, 0, [])}
-            assert await standby.overrides("a") == {"retention.bytes": str(1 << 30), "standby.source": "east"}
+            own = {"standby.source": "east", "copied.boundaries": "3,0"}
+            assert await standby.overrides("a") == {"retention.bytes": str(1 << 30), **own}
             status = await standby.status()
             assert (status.state, status.lag_records, status.problem) == ("following", 0, None)
             assert status.lag_ms < 1_000
