@@ -403,8 +403,10 @@ class Connections:
     ) -> Response:
         """As `ask_any`; `after_round` may raise what says more than the failure of a round."""
         timeouts = Backoff(attempt_ms_first, max(_ATTEMPT_MS_MAX, attempt_ms_first))
+        refusal: LogClusterError | None = None
 
         async def ask(left_ms: int) -> Response:
+            nonlocal refusal
             try:
                 return await self._ask_round(
                     method, request, timeout_ms=left_ms, attempt_ms=timeouts.next_ms(), on_failure=on_failure
@@ -412,6 +414,11 @@ class Connections:
             except LogClusterError as error:
                 if after_round is not None:
                     await after_round(error)
+                if refusal is not None and isinstance(error, RequestTimedOut):  # the deadline has cut a login short
+                    raise RequestTimedOut(
+                        f"{error.message}; before that: {refusal.message}", hint=refusal.hint
+                    ) from error
+                refusal = error if is_refused_password(error) else None
                 raise
 
         return await retry(

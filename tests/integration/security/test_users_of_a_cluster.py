@@ -87,7 +87,7 @@ async def test_a_service_outlasts_a_refused_password(cluster: Cluster, transport
         readers = client.consumer(name, group=name, start="earliest"), client.queue(name, group=f"{name}-jobs")
         reads = [asyncio.ensure_future((await stack.enter_async_context(one)).read(1)) for one in readers]
         await admin.set_password(name, "second")
-        with pytest.raises(logcluster.BrokerNotAvailable, match="invalid user name or password"):
+        with pytest.raises((logcluster.BrokerNotAvailable, logcluster.RequestTimedOut), match="invalid user name or"):
             async with asyncio.timeout(60):
                 while await client.admin.who_am_i():
                     await asyncio.sleep(0.1)
