@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
 
 from logcluster.api.data.service import DataServicer
 from logcluster.api.replication_service import ReplicationServicer, add_replication_service
@@ -259,7 +258,7 @@ class Broker:
         self.data = DataServicer(
             produce=self.produce,
             fetch=self.fetch,
-            offsets=OffsetRequests(self.manager, disk=executor, access=Access(), confirm=AsyncMock()),
+            offsets=OffsetRequests(self.manager, disk=executor, access=Access(), confirm=lambda *_: asyncio.sleep(0)),
             producer_ids=ProducerIdRequests(ProducerIds(world.controller), access=Access()),
             turns=LoopBudget(),
         )

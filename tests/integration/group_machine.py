@@ -16,6 +16,18 @@ def commits_by_itself(machine):
     return not machine.is_transactional
 
 
+class Batches:
+    """Leaves the only reference to the iterator to the loop, as `for batch in consumer.batches()` does."""
+
+    def __init__(self, consumer, count):
+        self.consumer, self.count = consumer, count
+
+    def __iter__(self):
+        return self.consumer.batches(max_records=self.count, max_wait_ms=PATIENCE_MS)
+
+    __aiter__ = __iter__
+
+
 class GroupMachine(ApiMachine):
     def __init__(self, driver):
         super().__init__(driver)
@@ -51,7 +63,7 @@ class GroupMachine(ApiMachine):
         if way == "read":
             records = self.call(self.consumer.read, count, timeout_ms=PATIENCE_MS)
         elif way == "batches":
-            records = self.driver.first(self.call(self.consumer.batches, max_records=count, max_wait_ms=PATIENCE_MS))
+            records = self.driver.first(Batches(self.consumer, count))
         else:
             records = [self.driver.first(self.consumer)]
         assert 1 <= len(records) <= count
@@ -143,7 +155,7 @@ class GroupMachine(ApiMachine):
     def reopen(self, is_clean):
         self.driver.leave(self.consumer, None if is_clean else KeyError())
         if not self.is_transactional and (is_clean or not self.awaits_transaction):
-            self.committed = self.position if is_clean else self.done
+            self.committed = self.done
         self.done = self.position = self.committed
         self.is_transactional, self.awaits_transaction = False, True
         self.driver.enter(self.consumer)
