@@ -24,6 +24,9 @@ import logcluster.v1.SettleAction;
 public final class Job<T> {
   /** Carries out the explicit calls of a job: the cluster, or a {@link TestJob}. */
   interface Holder {
+    /** Throws the failure of a send that the job depends on. */
+    default void awaitSends() {}
+
     void apply(ReceiptAction.Builder action);
 
     boolean commit(List<? extends Output<?>> outputs);
@@ -35,7 +38,7 @@ public final class Job<T> {
   private volatile boolean settled;
 
   /** What the handler's return means. It must not acknowledge after a failed attempt to settle. */
-  private ReceiptAction.Builder onReturn = action(SETTLE_ACTION_ACKNOWLEDGE, "");
+  private volatile ReceiptAction.Builder onReturn = action(SETTLE_ACTION_ACKNOWLEDGE, "");
 
   Job(Message.Origin<T> origin, Record record, int deliveryCount, Holder holder) {
     message = new Message<>(origin, record, this::ack);
@@ -63,6 +66,7 @@ public final class Job<T> {
    * LeaseExpired} if that was another handler's, as the job is then given back.
    */
   public void ack() {
+    awaitSends();
     settle(action(SETTLE_ACTION_ACKNOWLEDGE, ""));
   }
 
@@ -88,9 +92,23 @@ public final class Job<T> {
    *
    * @return true if committed, or false if nothing was written because the job is no longer held
    */
-  public synchronized boolean transact(List<? extends Output<?>> outputs) {
-    attempt(() -> settled = holder.commit(outputs));
-    return settled;
+  public boolean transact(List<? extends Output<?>> outputs) {
+    awaitSends();
+    synchronized (this) {
+      attempt(() -> settled = holder.commit(outputs));
+      return settled;
+    }
+  }
+
+  /** Waits without the monitor, because a send's callback may settle the job. */
+  private void awaitSends() {
+    Client.checkState(!settled, "the job is already settled");
+    try {
+      holder.awaitSends();
+    } catch (RuntimeException e) {
+      onReturn = failure(SETTLE_ACTION_RETRY, e);
+      throw e;
+    }
   }
 
   private synchronized void settle(ReceiptAction.Builder action) {

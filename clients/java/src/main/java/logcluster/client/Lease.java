@@ -4,7 +4,6 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_DONE;
 import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_FINISHED;
 import static logcluster.v1.ReceiptOutcome.RECEIPT_OUTCOME_TOO_LONG;
-import static logcluster.v1.SettleAction.SETTLE_ACTION_ACKNOWLEDGE;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_EXTEND;
 import static logcluster.v1.SettleAction.SETTLE_ACTION_RELEASE;
 
@@ -53,9 +52,6 @@ final class Lease implements Job.Holder {
 
   @Override
   public void apply(ReceiptAction.Builder action) {
-    if (action.getAction() == SETTLE_ACTION_ACKNOWLEDGE) {
-      awaitSends();
-    }
     if (isRevoked()) {
       throw expired();
     }
@@ -69,7 +65,6 @@ final class Lease implements Job.Holder {
 
   @Override
   public boolean commit(List<? extends Output<?>> outputs) {
-    awaitSends();
     synchronized (this) {
       if (revoked) {
         return false;
@@ -85,8 +80,9 @@ final class Lease implements Job.Holder {
     }
   }
 
-  /** Throws a send's failure. If that is another handler's, it gives up the lease instead. */
-  private void awaitSends() {
+  /** If only another handler's send has failed, it gives up the lease instead of throwing. */
+  @Override
+  public void awaitSends() {
     var fault = window.await();
     if (fault != null && !fault.isForeign()) {
       throw fault.error().copy();

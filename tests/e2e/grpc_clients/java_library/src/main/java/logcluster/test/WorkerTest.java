@@ -451,6 +451,26 @@ class WorkerTest extends FakeBroker {
   }
 
   @Test
+  void aCallbackMayRetryAJobWhoseHandlerIsAcknowledgingIt() throws Exception {
+    var out = failingProducer();
+    var acknowledging = new CompletableFuture<Void>();
+    var refusal = new CompletableFuture<LogClusterException>();
+    start(
+        1,
+        LONG_MS,
+        job -> {
+          out.send(null, "ok").whenComplete((position, error) -> job.retry(Duration.ofMillis(7)));
+          acknowledging.complete(null);
+          refusal.complete(assertThrows(LogClusterException.class, job::ack));
+        });
+    acknowledging.get();
+    assertWaiting(refusal);
+    take(getSendBatchesMethod()).refuse("InvalidRecord", false);
+    assertEquals(7, expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE).getDelayMs());
+    assertEquals("InvalidRecord", refusal.get().name());
+  }
+
+  @Test
   void aFailingPartitionDoesNotHoldUpTheOutcomesOfOthers() throws Exception {
     var first = jobs(0, 3, true).toBuilder();
     first.getLeasesBuilder(2).setPartition(1);
