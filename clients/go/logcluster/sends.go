@@ -39,7 +39,8 @@ type sendFailure struct {
 // Wait returns the record's position once all in-sync replicas have it. If ctx ends first, the
 // record is still sent, and Wait can be called again.
 //
-// A failure that Wait returns is the caller's to handle, and no longer stops an acknowledgement.
+// A failure that Wait returns is the caller's to handle, and no longer stops an acknowledgement,
+// unless the handler that sent the record has already returned.
 func (r *Result) Wait(ctx context.Context) (Position, error) {
 	r.log.Lock()
 	defer r.log.Unlock()
@@ -56,12 +57,16 @@ func (r *Result) Wait(ctx context.Context) (Position, error) {
 			return Position{}, ctx.Err()
 		}
 	}
-	if r.failure != nil {
+	if r.failure == nil {
+		return r.position, nil
+	} else if r.canBeTaken() {
 		r.log.unlink(r)
-		return Position{}, r.failure.err
 	}
-	return r.position, nil
+	return Position{}, r.failure.err
 }
+
+// canBeTaken is false once the handler has reported its success without knowing the outcome.
+func (r *Result) canBeTaken() bool { return r.owner == nil || !r.owner.returned.Load() }
 
 // Duplicate reports, after Wait, that the record's MessageID had been stored before. The position is
 // then that of the original.
@@ -141,7 +146,7 @@ func (l *sendLog) finish(r *Result) {
 	if r.done = true; r.ready != nil {
 		close(r.ready)
 	}
-	if r.failure == nil || r.waiters > 0 {
+	if r.failure == nil || r.waiters > 0 && r.canBeTaken() {
 		l.unlink(r)
 	}
 	if r.failure == nil {

@@ -138,6 +138,15 @@ func TestAcknowledgementsWaitForOutputs(t *testing.T) {
 		b.settle("1 ACKNOWLEDGE 0", done)
 	})
 
+	scenario(t, "a wait that outlasts the handler takes nothing", func(b *broker) {
+		p, j := b.producer(), b.work(1).jobs[0]
+		go p.Send(j.ctx, keyed("a")).Wait(ctx)
+		j.finish(nil)
+		b.expectNone("Settle", time.Millisecond)
+		b.expectSend("0:a").answer(failed(diskFull))
+		b.settle("0 RETRY 0", done)
+	})
+
 	scenario(t, "a job's own failure takes precedence, also if it comes later", func(b *broker) {
 		p, jobs := b.producer(), b.work(2).jobs
 		p.Send(jobs[0].ctx, keyed("a"))
