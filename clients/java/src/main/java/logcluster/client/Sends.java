@@ -274,9 +274,12 @@ final class Sends {
       }
     }
 
-    /** Leaves the failure to the application, which has seen it. */
+    /** Leaves the failure to the application, unless its handler has returned without seeing it. */
     void take() {
       synchronized (Sends.this) {
+        if (owner != null && owner.end != Long.MAX_VALUE) {
+          return;
+        }
         failures().remove(number);
         if (owner != null && !owner.ownFailures.isEmpty()) {
           owner.ownFailures.remove(this);

@@ -108,10 +108,13 @@ public final class Worker<T> extends Resource {
   private final Settler settler;
   private final Signal signal = new Signal();
 
-  // The monitor guards the rest. Each task is in one of the first four.
+  // The monitor guards the rest. Each task is waiting, running, settling or abandoned.
   private final Deque<Task> waiting = new ArrayDeque<>();
   private final Set<Task> running = new HashSet<>();
-  private final Set<Task> settling = new LinkedHashSet<>();
+  private final Set<Task> settling = new HashSet<>();
+
+  /** Those of {@link #settling} that wait for the broker and not for sends, oldest first. */
+  private final Set<Task> submitted = new LinkedHashSet<>();
 
   /** Handlers that were cancelled for good, but have not returned. They may be settling too. */
   private final Set<Task> abandoned = new HashSet<>();
@@ -323,7 +326,6 @@ public final class Worker<T> extends Resource {
 
   private void release(Task task) {
     waitingBytes -= task.bytes;
-    conclude(task);
     settle(task, Job.action(SETTLE_ACTION_RELEASE, ""));
   }
 
@@ -335,7 +337,7 @@ public final class Worker<T> extends Resource {
     if (!task.isPrefetchable) {
       // If this job crashes the process, it must not take finished ones with it.
       task.turn = task.turn < 0 ? outcomes : task.turn;
-      if (!settling.isEmpty() && settling.iterator().next().turn < task.turn) {
+      if (!submitted.isEmpty() && submitted.iterator().next().turn < task.turn) {
         return null;
       }
     }
@@ -378,8 +380,8 @@ public final class Worker<T> extends Resource {
       task.invocation.window.release();
       return;
     }
-    conclude(task);
     if (outcome.getAction() == SETTLE_ACTION_ACKNOWLEDGE) {
+      settling.add(task);
       heldBack.add(task, task.invocation.window);
     } else {
       task.invocation.window.release();
@@ -405,22 +407,20 @@ public final class Worker<T> extends Resource {
     abandoned.add(task);
     task.invocation.window.release();
     if (task.lease.revoke()) {
-      conclude(task);
       settle(task, Job.failure(SETTLE_ACTION_RETRY, reason));
     }
   }
 
-  private void conclude(Task task) {
+  private void settle(Task task, ReceiptAction.Builder action) {
     task.turn = outcomes++;
     settling.add(task);
-  }
-
-  private void settle(Task task, ReceiptAction.Builder action) {
+    submitted.add(task);
     task.lease.end(action).whenComplete((outcome, error) -> onSettled(task, outcome, error));
   }
 
   private synchronized void onSettled(Task task, ReceiptOutcome outcome, Throwable thrown) {
     settling.remove(task);
+    submitted.remove(task);
     if (thrown != null || !hasFailedSinceStop) {
       unsettled = thrown == null ? null : (LogClusterException) Job.unwrap(thrown);
       hasFailedSinceStop = thrown != null && stopping != null;

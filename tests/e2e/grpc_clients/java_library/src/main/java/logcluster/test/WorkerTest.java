@@ -367,6 +367,38 @@ class WorkerTest extends FakeBroker {
   }
 
   @Test
+  void aRiskyJobDoesNotWaitForTheSendsOfEarlierJobs() throws Exception {
+    var out = failingProducer();
+    var started = new CompletableFuture<Void>();
+    start(
+        new Worker.Options("g", 1),
+        jobs(0, 1, true),
+        job -> {
+          if (job.message().offset() == 0) {
+            out.send(null, "ok");
+          } else {
+            started.complete(null);
+          }
+        });
+    var sending = take(getSendBatchesMethod());
+    take(getReceiveMethod()).reply(jobs(1, 1, false));
+    started.get(10, TimeUnit.SECONDS);
+    sending.reply(stored(0));
+    assertEquals(Map.of("0", SETTLE_ACTION_ACKNOWLEDGE, "1", SETTLE_ACTION_ACKNOWLEDGE), settle(2));
+  }
+
+  @Test
+  void aWaitThatOutlastsTheHandlerTakesNothing() throws Exception {
+    var out = failingProducer();
+    start(1, LONG_MS, job -> async(out.send(null, "ok")::join));
+    var sending = take(getSendBatchesMethod());
+    take(getReceiveMethod());
+    Thread.sleep(200);
+    sending.refuse("InvalidRecord", false);
+    expect(SETTLE_ACTION_RETRY, RECEIPT_OUTCOME_DONE);
+  }
+
+  @Test
   void aHandlerThatIgnoresItsTimeLimitLosesItsSlotAndItsResult() throws Exception {
     var gate = new CompletableFuture<Void>();
     var options = new Worker.Options("g", 1).withTimeLimit(Duration.ofHours(1));
