@@ -43,7 +43,10 @@ const { [HANDLER_FRAME]: awaitHandler } = { [HANDLER_FRAME]: async (handler: () 
  */
 export function isAwaitedByHandler(): boolean {
   if (!callingHandler()?.isRunning) return false;
+  const { stackTraceLimit } = Error;
+  Reflect.set(Error, "stackTraceLimit", Infinity);
   const stack = String(new Error().stack);
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   return stack.includes(HANDLER_FRAME) && !/Promise\.(any|allSettled)/.test(stack);
 }
 

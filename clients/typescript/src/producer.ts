@@ -8,7 +8,7 @@ import { callingHandler, type Input } from "./outputs.js";
 import { draft, MiB, type RecordOptions, type SendOptions, toBytes } from "./records.js";
 import { type Report, Send, type SendResult } from "./send.js";
 import { Sender } from "./sender.js";
-import { type Fallible, watchedError, WatchedPromise } from "./watched.js";
+import { type Fallible, WatchedPromise } from "./watched.js";
 
 const BUFFER_BYTES = 32 * MiB;
 const READY = Promise.resolve();
@@ -116,8 +116,6 @@ export class Producer<T> {
     const reported: Send[] = [];
     const result = {
       error: undefined as LogClusterError | undefined,
-      isAwaited: false,
-      isErrorRead: false,
       take: () => reported.forEach((send) => send.take()),
     } satisfies Fallible;
     const flushed = abortable(this.#sends.passed(), signal).then(() => {
@@ -131,7 +129,7 @@ export class Producer<T> {
         send.report = undefined;
       }
       this.#leaveIfIdle();
-      if (result.error) throw watchedError(result);
+      if (result.error) throw result.error;
     });
     return new WatchedPromise(flushed, result);
   }

@@ -2,7 +2,7 @@ import { handled } from "./async.js";
 import type { Cohort } from "./collections.js";
 import type { LogClusterError } from "./errors.js";
 import type { Ticket, Tracked } from "./outputs.js";
-import { type Fallible, Watched, watchedError } from "./watched.js";
+import { beginChain, type Fallible, Watched } from "./watched.js";
 
 export interface SendResult {
   partition: number;
@@ -19,8 +19,6 @@ export type Report = { count: number; error?: LogClusterError };
 export class Send extends Watched<SendResult> implements Tracked, Fallible {
   error: LogClusterError | undefined;
   isTaken = false;
-  isAwaited = false;
-  isErrorRead = false;
   /** Where the failure is counted, until its handler's flush has reported it. */
   report: Report | undefined;
   /** What the caller has chosen. The encoded record does not say that, and it may have to be assigned again. */
@@ -57,15 +55,15 @@ export class Send extends Watched<SendResult> implements Tracked, Fallible {
     if (this.ticket.owner?.isRunning ?? true) this.isTaken = true;
   }
 
-  protected get source(): Fallible {
-    return this;
+  protected follow() {
+    return beginChain(this.#native(), this);
   }
 
-  protected promise(): Promise<SendResult> {
+  #native(): Promise<SendResult> {
     return (this.#promise ??= handled(
       new Promise((resolve, reject) => {
         this.#wake = () => {
-          if (this.error) reject(watchedError(this));
+          if (this.error) reject(this.error);
           else resolve({ partition: this.#partition, offset: BigInt(this.#offset), duplicate: this.#isDuplicate });
         };
         if (this.error || this.#partition >= 0) this.#wake();

@@ -7,19 +7,20 @@ import { isAwaitedByHandler } from "./outputs.js";
 /** An operation whose failure the application can take. */
 export interface Fallible {
   readonly error: LogClusterError | undefined;
-  isAwaited: boolean;
-  isErrorRead: boolean;
   take(): void;
 }
 
+/** One chain of callbacks on an operation. What a chain reads, as for logging, says nothing about the others. */
+export type Chain = { readonly source: Fallible; isAwaited: boolean; isErrorRead: boolean };
+
 /** Returns a copy of the operation's error, which notices when one of its properties is first read. */
-export function watchedError(source: Fallible): LogClusterError {
-  const error = toError(source.error);
+function watchedError(chain: Chain): LogClusterError {
+  const error = toError(chain.source.error);
   const properties = Object.getOwnPropertyDescriptors(error);
   const touch = () => {
     for (const [name, property] of Object.entries(properties)) Reflect.defineProperty(error, name, property);
-    source.isErrorRead = true;
-    if (source.isAwaited) source.take();
+    chain.isErrorRead = true;
+    if (chain.isAwaited) chain.source.take();
   };
   for (const [name, property] of Object.entries(properties)) {
     const value: unknown = Reflect.get(error, name);
@@ -36,21 +37,21 @@ export function watchedError(source: Fallible): LogClusterError {
 export abstract class Watched<T> implements Promise<T> {
   declare readonly [Symbol.toStringTag]: string;
 
-  protected abstract promise(): Promise<T>;
-  protected abstract readonly source: Fallible;
+  /** Returns the native promise to which a callback is added, and the chain that this continues. */
+  protected abstract follow(): [Promise<T>, Chain];
 
   then<A = T, B = never>(
     resolved?: ((value: T) => A | PromiseLike<A>) | null,
     rejected?: ((reason: any) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
-    const { source } = this;
-    const promise = this.promise();
-    if (!rejected) return new WatchedPromise(promise.then(resolved), source);
-    source.isAwaited = true;
+    const [promise, chain] = this.follow();
+    if (!rejected) return new ChainedPromise(promise.then(resolved), chain);
+    const { source } = chain;
+    chain.isAwaited = true;
     const deliver = async () => {
       // In a turn of its own, no other result can still win a race against it.
       await setImmediate();
-      if (source.isErrorRead || isAwaitedByHandler()) source.take();
+      if (chain.isErrorRead || isAwaitedByHandler()) source.take();
       return promise;
     };
     return promise.then((value) => (source.error ? deliver() : value), deliver).then(resolved, rejected);
@@ -58,24 +59,48 @@ export abstract class Watched<T> implements Promise<T> {
 
   /** Adding a callback, as for logging, is not awaiting. Awaiting the returned promise is. */
   catch<B = never>(rejected?: ((reason: any) => B | PromiseLike<B>) | null): Promise<T | B> {
-    return new WatchedPromise(this.promise().catch(rejected), this.source);
+    const [promise, chain] = this.follow();
+    return new ChainedPromise(promise.catch(rejected), chain);
   }
 
   finally(callback?: (() => void) | null): Promise<T> {
-    return new WatchedPromise(this.promise().finally(callback), this.source);
+    const [promise, chain] = this.follow();
+    return new ChainedPromise(promise.finally(callback), chain);
   }
 }
 Object.setPrototypeOf(Watched.prototype, Promise.prototype);
 
+/** Begins a chain on an operation's own promise, which rejects with the operation's error. */
+export function beginChain<T>(native: Promise<T>, source: Fallible): [Promise<T>, Chain] {
+  const chain = { source, isAwaited: false, isErrorRead: false };
+  const promise = native.catch((error) => {
+    throw error === source.error ? watchedError(chain) : error;
+  });
+  return [promise, chain];
+}
+
 export class WatchedPromise<T> extends Watched<T> {
   constructor(
     private readonly native: Promise<T>,
-    protected readonly source: Fallible,
+    private readonly source: Fallible,
   ) {
     super();
   }
 
-  protected promise(): Promise<T> {
-    return this.native;
+  protected follow(): [Promise<T>, Chain] {
+    return beginChain(this.native, this.source);
+  }
+}
+
+class ChainedPromise<T> extends Watched<T> {
+  constructor(
+    private readonly native: Promise<T>,
+    private readonly chain: Chain,
+  ) {
+    super();
+  }
+
+  protected follow(): [Promise<T>, Chain] {
+    return [this.native, this.chain];
   }
 }

@@ -55,11 +55,13 @@ export class Worker<T> implements Part {
   /** All that are not settled. */
   readonly #leases = new Set<Lease>();
   readonly #waiting = new Queue<Waiting>();
-  /** The jobs that have ended, and are not settled. */
-  readonly #outcomes = new Barrier();
+  /** The actions that the broker has not answered. An outcome that waits for sends is not among them. */
+  readonly #actions = new Barrier();
   readonly #changed = new Condition();
   readonly #pacer = new Pacer();
   readonly #cancelReceives = new AbortController();
+  /** The jobs that have ended, and are not settled. */
+  #unsettled = 0;
   #receives = 0;
   #requested = 0;
   #requestedAt = 0;
@@ -93,7 +95,13 @@ export class Worker<T> implements Part {
     this.#prefetch = new Prefetch(concurrency);
     const settler = new Settler(connection, this.#source);
     this.#host = {
-      settle: (action, callback) => settler.add(action, callback),
+      settle: (action, callback) => {
+        const cohort = this.#actions.begin();
+        settler.add(action, (error) => {
+          this.#actions.end(cohort);
+          callback(error);
+        });
+      },
       async transact(receipt, input, outputs, options) {
         const encoded = encodeOutputs(outputs, connection.options.propagator);
         if (!(await abortable(input.stored(), options?.signal))) return false;
@@ -118,7 +126,7 @@ export class Worker<T> implements Part {
   }
 
   abandon(reason: LogClusterError): string | undefined {
-    const count = this.#handlers.running.size + this.#outcomes.pending;
+    const count = this.#handlers.running.size + this.#unsettled;
     this.#isAbandoned = true;
     this.#stop();
     this.#cancelReceives.abort();
@@ -140,7 +148,7 @@ export class Worker<T> implements Part {
       this.#releaseWaiting(Infinity);
       if (performance.now() >= this.#requestedAt + RECEIVE_GRACE_MS) this.#cancelReceives.abort();
       this.#changed.notify();
-    } else if (this.#outcomes.pending < UNSETTLED_MAX) {
+    } else if (this.#unsettled < UNSETTLED_MAX) {
       this.#startJobs();
       this.#requestJobs();
     }
@@ -203,7 +211,7 @@ export class Worker<T> implements Part {
     if (mayPrefetch) return;
     // These jobs may crash the process, which must not count against those that have ended.
     this.#heldBack++;
-    this.#outcomes.after(() => {
+    this.#actions.after(() => {
       this.#heldBack--;
       shipment.mayStart = true;
     });
@@ -279,12 +287,12 @@ export class Worker<T> implements Part {
 
   /** Returns the callback for the job's settlement. */
   #expectOutcome(lease: Lease, place: Place) {
-    const cohort = this.#outcomes.begin();
+    this.#unsettled++;
     return (error?: LogClusterError, unsent?: Unsent) => {
       if (unsent && !unsent.isForeign) this.#warn(place, "has failed", unsent.error);
       if (error) this.#warn(place, "may be delivered again", error);
       if (error && this.#isStopping && !this.#isAbandoned && error.name !== "LeaseExpired") this.#failure ??= { error };
-      this.#outcomes.end(cohort);
+      this.#unsettled--;
       this.#forget(lease);
     };
   }

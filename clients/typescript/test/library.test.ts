@@ -433,6 +433,10 @@ describe("a worker", SUITE, () => {
     const [good, bad] = [broker.client.producer("u", json()), broker.client.producer("full", json())];
     const { usual } = broker.send;
     broker.send.usual = (request) => (request.topic === "full" ? Promise.reject(refusal("DiskFull")) : usual(request));
+    const loseRaceAndLog = (result: Promise<unknown>) => {
+      result.catch((error) => error.message);
+      return Promise.race([result, null]).then(() => sleep(20));
+    };
     const retried: Handler<string>[] = [
       () => void bad.send(1),
       () => void bad.send(undefined),
@@ -444,6 +448,8 @@ describe("a worker", SUITE, () => {
       () => void good.send(1).then(() => void bad.send(1)),
       () => (bad.send(undefined), good.flush().catch(() => {})),
       () => (bad.send(undefined).catch(() => {}), sleep(1)),
+      () => loseRaceAndLog(bad.send(undefined)),
+      () => (bad.send(undefined), loseRaceAndLog(bad.flush())),
     ];
     const flushElsewhere = AsyncResource.bind(() => bad.flush());
     const flushing = (isSecond: boolean) => async () => {
@@ -459,7 +465,9 @@ describe("a worker", SUITE, () => {
         await good.send(1);
       }
     };
+    const nested = async (depth: number): Promise<void> => await (depth > 0 ? nested(depth - 1) : fallback(1)());
     const seen = [flushing(false), flushing(true), fallback(1), fallback(undefined), () => bad.send(1).catch(() => {})];
+    seen.push(() => nested(20));
     for (const handler of [...retried, ...seen]) await workOnce(broker, 60_000, handler);
     await assert.rejects(bad.flush());
     assert.deepEqual(

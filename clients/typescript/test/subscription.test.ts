@@ -95,12 +95,14 @@ describe("an acknowledgement", SUITE, () => {
     });
   }
 
-  it("fails with a send that has lost a race", async () => {
+  it("fails with a send that has lost a race, although a callback logs its error", async () => {
     await using broker = await FakeBroker.start();
     const producer = broker.client.producer("u", json());
     const subscription = await broker.client.subscribe("t", string, GROUP);
     await read(subscription);
-    await Promise.race([producer.send(undefined), null]);
+    const sent = producer.send(undefined);
+    sent.catch((error) => error.message);
+    await Promise.race([sent, null]);
     await assert.rejects(producer.flush(), { name: "InvalidRecord" });
     subscription.ack();
     await assert.rejects(subscription.close(), { name: "InvalidRecord" });

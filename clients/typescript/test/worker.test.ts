@@ -62,6 +62,17 @@ describe("jobs", SUITE, () => {
     });
   }
 
+  it("that may crash the worker do not wait for the sends of earlier ones", async () => {
+    await using broker = await FakeBroker.start();
+    serve(broker, 2);
+    const [producer, stored, { usual }] = [broker.client.producer("u", string), gate(), broker.send];
+    broker.send.usual = (request) => stored.opened.then(() => usual(request));
+    void broker.client.work("t", string, GROUP, ({ value }) =>
+      value === "0" ? void producer.send("") : stored.open(),
+    );
+    await broker.until(() => count(broker, "ACKNOWLEDGE") === 2);
+  });
+
   it("that may crash the worker start only after earlier ones are settled", async () => {
     await using broker = await FakeBroker.start();
     serve(broker, 2);
