@@ -3,13 +3,13 @@
 Each send gets a number from its client, and counts for each input that is open then, because one handler may send for
 another. The context only decides who is blamed: the failure of another handler's send repeats an input without an
 error. A handler also lists its own sends, which may be those of other clients. A failure no longer counts when the
-application has taken it from its own result.
+application has taken it from its own result, unless its handler had already returned.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Collection, Coroutine, Iterator
 from contextvars import ContextVar
 from enum import IntEnum
 from typing import Any, Final
@@ -194,6 +194,7 @@ class Input:
     """
 
     __slots__ = (
+        "_failed_before_close",
         "_partner_start",
         "_ranges",
         "_waiters",
@@ -213,6 +214,7 @@ class Input:
         self.start = start
         self.end = end
         self.own: list[tuple[Batch, int]] = []
+        self._failed_before_close: Collection[tuple[Batch, int]] = ()
         self.prune_at = OWN_SENDS_MIN
         self.is_handled = is_handled
         self.known_count = outputs.joint_handlers_count
@@ -242,8 +244,8 @@ class Input:
                     waiter.get_loop().call_soon_threadsafe(_wake, waiter)
 
     async def wait_for_calls(self) -> None:
-        """Wait for the calls that the handler has left to tasks, and raise an error of theirs that nobody has seen."""
-        turns = 0
+        """Wait for the calls that the handler has left to tasks, and raise an error of theirs that it has not seen."""
+        turns, earlier_count = 0, len(self.raised)
         while (self.calls or self.raised) and turns < PASSING_TURNS:  # a call that never starts is given up
             waiter = asyncio.get_running_loop().create_future()
             if any(self.calls.values()):
@@ -253,8 +255,8 @@ class Input:
                 waiter.get_loop().call_soon(_wake, waiter)
                 turns += 1
             await waiter
-        for receiver, error in self.raised:
-            if not receiver.has_seen:
+        for number, (receiver, error) in enumerate(self.raised):
+            if number >= earlier_count or not receiver.has_seen:
                 raise error
 
     @property
@@ -266,6 +268,8 @@ class Input:
         """Count no more sends."""
         outputs, partner = self.outputs, self.outputs.partner
         self.end = outputs.count
+        if self.own:
+            self._failed_before_close = self._failed_own_sends()
         if self.start != self.end:
             self._ranges.append((outputs, self.start, self.end))
         if partner is not None and self._partner_start != partner.count:
@@ -282,7 +286,7 @@ class Input:
         if self.end is None:
             copy.close()
         else:
-            copy.end, copy._ranges = self.end, self._ranges
+            copy.end, copy._ranges, copy._failed_before_close = self.end, self._ranges, self._failed_before_close
         return copy
 
     def prune(self) -> None:
@@ -302,14 +306,18 @@ class Input:
                 return unfinished
         return None
 
+    def _failed_own_sends(self) -> dict[tuple[Batch, int], None]:
+        failed: dict[tuple[Batch, int], None] = {}
+        for sent, index in self.own:
+            if (sent.error is not None or sent.parts) and (send := sent.leaf(index))[0].error is not None:
+                failed[send] = None
+        return failed
+
     def _own_failures(self) -> list[tuple[Batch, int]]:
-        failures = []
-        for sent, first_index in self.own:
-            if sent.error is not None or sent.parts:
-                batch, index = sent.leaf(first_index)
-                if batch.error is not None and not batch.is_taken(index):
-                    failures.append((batch, index))
-        return list(dict.fromkeys(failures)) if failures else failures
+        """Those that the handler has not taken. It cannot have known of one that came after its end."""
+        failed = self._failed_own_sends()
+        known = failed if self.end is None else self._failed_before_close
+        return [(batch, index) for batch, index in failed if (batch, index) not in known or not batch.is_taken(index)]
 
     def _failure(self) -> RecordsLost | None:
         """The failures that forbid the acknowledgement. For a handler, those for which it is blamed come first."""
@@ -327,7 +335,7 @@ class Input:
 
     def _passing(self) -> list[Batch]:
         """Failed batches of which it is too early to say whether those who were waiting will see the failure."""
-        batches = [sent.leaf(index)[0] for sent, index in self.own if sent.error is not None or sent.parts]
+        batches = [batch for batch, _ in self._failed_before_close]
         batches += [entry.batch for log, start, end in self._ranges for entry in log.failed(start, end)]
         return [batch for batch in batches if batch.error is not None and batch.claimed and not batch.is_passed_on]
 

@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 from types import TracebackType
@@ -49,6 +50,7 @@ from logcluster.model.errors import (
     InvalidRequest,
     InvalidTransactionState,
     LogClusterError,
+    RequestTimedOut,
     ShuttingDown,
     UnknownServerError,
 )
@@ -306,7 +308,8 @@ class Producer(Generic[Value, Key]):
             LogClusterError: The record was not acknowledged. If `definite` is false, it may have been written.
 
         Cancellation:
-            A record that is already in the buffer is still sent.
+            A record that is already in the buffer is still sent. Any other counts as a failed send for
+            acknowledgements and transactions.
         """
         has_waited = False
         while True:
@@ -328,7 +331,8 @@ class Producer(Generic[Value, Key]):
             except BufferFull:
                 if has_waited:
                     raise
-            await self._wait_for_space(value, key)
+            with self._failing_if_cancelled(topic):
+                await self._wait_for_space(value, key)
             has_waited = True
         return await future
 
@@ -432,6 +436,20 @@ class Producer(Generic[Value, Key]):
         """Make acknowledgements wait for a record. A transaction reports its failures when it commits."""
         if self._options.transactional_id is None and not self._unrouted.is_moving:
             self._context.outputs.note(batch, index)
+
+    @contextmanager
+    def _failing_if_cancelled(self, topic: str) -> Iterator[None]:
+        """Surround the waits of a call whose records are not all buffered. Its caller cannot tell that they are not."""
+        try:
+            yield
+        except asyncio.CancelledError:
+            batch = self._unrouted.new_batch(topic)
+            self._note_output(batch, 0)
+            batch.claimed.add(0)  # the cancellation is the caller's report, so `flush` and `close` make no other
+            batch.abandoned.add(0)
+            batch.fail(RequestTimedOut("the call was cancelled before its records were buffered"), record_count=1)
+            self._accumulator.finished(batch)
+            raise
 
     def _noted(self, future: RecordFuture) -> RecordFuture:
         self._note_output(future._batch, future._index)
@@ -542,20 +560,21 @@ class Producer(Generic[Value, Key]):
             LogClusterError: The topic could not be found. Nothing was written.
 
         Cancellation:
-            Records that are already in the buffer are still sent.
+            Records that are already in the buffer are still sent. Any others count as a failed send, as for `send`.
         """
         sent = SentRecords()
         remaining = iter(cast("Chunk", records)) if isinstance(records, list) else safe_to_collect(records)
         _, _, pairs, partition = checked_record(topic, None, None, headers, partition)
         self._check_open()
-        while chunk := list(islice(remaining, TURN_RECORDS_MAX)):
-            begin = 0
-            while (begin := self._append_chunk(topic, chunk, begin, partition, pairs, sent)) < len(chunk):
-                record = chunk[begin]
+        with self._failing_if_cancelled(topic):
+            while chunk := list(islice(remaining, TURN_RECORDS_MAX)):
+                begin = 0
+                while (begin := self._append_chunk(topic, chunk, begin, partition, pairs, sent)) < len(chunk):
+                    record = chunk[begin]
+                    await sent.find_held()
+                    await self._wait_for_space(*(record if isinstance(record, tuple) else (record,)))
+                await self._clock.sleep_ms(0)
                 await sent.find_held()
-                await self._wait_for_space(*(record if isinstance(record, tuple) else (record,)))
-            await self._clock.sleep_ms(0)
-            await sent.find_held()
         batches = sent.batches
         for batch in batches:
             await wait_for(batch)

@@ -185,7 +185,8 @@ class TracedProducer(Producer[Any, Any]):
             try:
                 future = take(**timing)
             except BufferFull:
-                await self._wait_for_space(value, key)
+                with self._failing_if_cancelled(topic):
+                    await self._wait_for_space(value, key)
                 future = take(**timing)
         except BaseException as error:
             _end_failed(span, error)

@@ -118,7 +118,8 @@ class BlockingProducer(BlockingContext, Generic[Value, Key], of=_Producer):
             LogClusterError: The record was not acknowledged. If `definite` is false, it may have been written.
 
         Ctrl-C:
-            A record that is already in the buffer is still sent.
+            A record that is already in the buffer is still sent. Any other counts as a failed send for
+            acknowledgements and transactions.
         """
         return self._wait(
             self._target.send(
@@ -244,7 +245,7 @@ class BlockingProducer(BlockingContext, Generic[Value, Key], of=_Producer):
             LogClusterError: The topic could not be found. Nothing was written.
 
         Ctrl-C:
-            Records that are already in the buffer are still sent.
+            Records that are already in the buffer are still sent. Any others count as a failed send, as for `send`.
         """
         return self._wait(self._target.send_many(topic, records, partition=partition, headers=headers))
 

@@ -104,6 +104,48 @@ def test_a_slow_loop_commits_up_to_its_failed_send_although_a_flush_has_reported
     play(script)
 
 
+@pytest.mark.parametrize("reader", ["consumer", "queue", "transaction"])
+@pytest.mark.parametrize("method", ["send", "send_many"])
+def test_a_send_that_is_cancelled_before_its_record_is_buffered_has_failed(method, reader):
+    async def overfill(producer):
+        value = bytes(700_000)
+        producer.send_nowait("in", value)
+        task = asyncio.ensure_future(getattr(producer, method)("in", value if method == "send" else [value]))
+        await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task])
+
+    async def script(client, _producer):
+        if reader == "transaction":
+            async with client.producer(transactional_id="t", buffer_size_bytes=1 << 20) as small:
+                with pytest.raises(LogClusterError, match="cancelled"):
+                    async with small.transaction() as transaction:
+                        await overfill(transaction)
+            return
+        source = getattr(client, reader)("in", group="g")
+        async with client.producer(buffer_size_bytes=1 << 20) as small, source:
+            records = await source.read(COUNT)
+            await overfill(small)
+            with pytest.raises(RecordsLost, match="cancelled"):
+                await (source.commit() if reader == "consumer" else source.ack(records))
+            with suppress(RecordsLost):
+                await source.close()
+
+    play(script)
+
+
+def test_a_close_after_break_commits_the_earlier_records_once_their_outputs_are_stored():
+    async def script(client, _producer):
+        async with client.producer(linger_ms=500) as producer, client.consumer("in", group="g") as consumer:
+            async for record in consumer:
+                if record.offset == BAD:
+                    producer.send_nowait("out", b"fine")
+                    break
+        assert await committed(client) == BAD
+
+    play(script)
+
+
 def test_a_failure_that_the_application_has_taken_or_that_came_between_inputs_stops_nothing():
     async def script(client, producer):
         async with client.consumer("in", group="g", max_records=COUNT) as consumer:
@@ -377,8 +419,33 @@ def caught(wait):
     return send
 
 
+def behind_shield(start):
+    async def time_out(producer):
+        task = asyncio.ensure_future(start(producer))
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.shield(task), 1e-6)
+        return task
+
+    return time_out
+
+
+async def clean_up_slowly(producer):
+    try:
+        await producer.send_nowait("out", TOO_LARGE)
+    finally:
+        await asyncio.sleep(1)
+
+
+async def catch_only_the_first(producer):
+    with suppress(LogClusterError):
+        await asyncio.gather(producer.send("out", b"x", partition=-2), producer.send("out", TOO_LARGE))
+
+
 UNSEEN = {
     "shield": time_out_behind_shield,
+    "gather behind a shield": behind_shield(lambda producer: asyncio.gather(producer.send("out", TOO_LARGE))),
+    "helper behind a shield": behind_shield(clean_up_slowly),
+    "second failure of a gather": catch_only_the_first,
     "task": in_task(lambda producer: producer.send("out", TOO_LARGE)),
     "task of many": in_task(lambda producer: producer.send_many("out", [TOO_LARGE])),
     "task that is refused": in_task(lambda producer: producer.send("out", b"x", partition=-2)),

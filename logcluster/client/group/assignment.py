@@ -273,7 +273,7 @@ class Assignment(PartitionSource):
                 state.is_paused = True
             with suppress(TimeoutError):
                 async with time_limit(outputs_ms):
-                    await self.gate.wait()
+                    await self.gate.wait_for_all()
             await self.commit_by_itself(is_last=True)
             await _call(self._options.on_revoked, self._names(self.partitions))
             await self.member.leave()

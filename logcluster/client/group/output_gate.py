@@ -140,6 +140,12 @@ class OutputGate:
             if (states is None or not firsts.keys().isdisjoint(states)) and opened in self._held:
                 await opened.failure()
 
+    async def wait_for_all(self) -> None:
+        """Also wait for the outputs of the records in hand, which hold back those that a loop has passed."""
+        await self.wait()
+        if self._commits_automatically and (in_hand := self._in_hand()) is not None and self._deliveries.open_records():
+            await in_hand.failure()
+
     async def confirm(self) -> None:
         """Wait for the outputs of all delivered records, before an explicit commit.
 

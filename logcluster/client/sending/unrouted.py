@@ -152,7 +152,7 @@ class UnroutedRecords:
     def _reserve(self, topic: str, size_bytes: int) -> _Waiting:
         waiting = self._topics.get(topic)
         if waiting is None:
-            waiting = self._topics[topic] = _Waiting(self._new_batch(topic))
+            waiting = self._topics[topic] = _Waiting(self.new_batch(topic))
             self._scope.spawn(self._route(topic, waiting), name=f"find-{topic}")
         waiting.batch.buffered_size_bytes += size_bytes
         self._accumulator.buffered_size_bytes += size_bytes
@@ -178,7 +178,8 @@ class UnroutedRecords:
         """Release the producer's callbacks. The scope must be closed, and no record may wait."""
         self._append = self._on_failed = _closed
 
-    def _new_batch(self, topic: str) -> Batch:
+    def new_batch(self, topic: str) -> Batch:
+        """Return an empty batch without a partition."""
         now_ms = self._context.clock.monotonic_ms()
         options = self._accumulator.options
         batch = Batch(
@@ -222,7 +223,7 @@ class UnroutedRecords:
             future = self._append(topic, *record) if isinstance(record, Fields) else record.take()
         except LogClusterError as error:
             # It cannot be written, for example because there is no such partition: it fails alone.
-            refused = self._new_batch(topic)
+            refused = self.new_batch(topic)
             refused.fail(error, record_count=1)
             self._accumulator.finished(refused)
             return refused, 0

@@ -111,7 +111,8 @@ class TypedProducer(Producer[Any, Any]):
                     raise
             else:
                 return await future
-            await self._wait_for_bytes(_size_bytes(*fields))
+            with self._failing_if_cancelled(topic):
+                await self._wait_for_bytes(_size_bytes(*fields))
             has_waited = True
         return await super().send(topic, *encoded, headers, partition, timestamp_ms, **timing._asdict())
 
@@ -167,6 +168,12 @@ class TypedProducer(Producer[Any, Any]):
                 f"`records` must be a list or another iterable of records, not {type(records).__name__}",
                 hint="use `send` for one record",
             )
+        with self._failing_if_cancelled(topic):
+            encoded = await self._encode_many(topic, records)
+            await self._unrouted.wait_for_deferred(topic)
+        return await super().send_many(topic, encoded, partition=partition, headers=headers)
+
+    async def _encode_many(self, topic: str, records: Iterable[Any]) -> list[Any]:
         formats = self._formats.of(topic)
         encoded: list[Any] = []
         for record in records:
@@ -186,8 +193,7 @@ class TypedProducer(Producer[Any, Any]):
             encoded.append(value if key is None and value is not None else (key, value))
             if len(encoded) % TURN_RECORDS_MAX == 0:
                 await self._clock.sleep_ms(0)
-        await self._unrouted.wait_for_deferred(topic)
-        return await super().send_many(topic, encoded, partition=partition, headers=headers)
+        return encoded
 
     def _encode_now(self, topic: str, value: object, key: object) -> tuple[bytes | None, bytes | None] | None:
         """The bytes of the value and key; None if the record has to wait."""
