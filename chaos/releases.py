@@ -46,13 +46,5 @@ def take_release(folder: Path, commit: str = PREVIOUS_RELEASE) -> Path:
     if taken.returncode:
         raise FaultFailed(f"cannot extract commit {commit}: {taken.stderr.decode(errors='replace').strip()}")
     with tarfile.open(fileobj=io.BytesIO(taken.stdout)) as files:
-        unpack(files, folder)
-    return folder
-
-
-def unpack(files: tarfile.TarFile, folder: Path) -> None:
-    """Put the content into `folder`, and nothing elsewhere, where Python looks after that (from 3.11.4 on)."""
-    if hasattr(tarfile, "data_filter"):
-        files.extractall(folder, filter="data")
-    else:
         files.extractall(folder)
+    return folder

@@ -231,14 +231,6 @@ def adapters(file: File) -> Findings:
             yield line, f"only an adapter may use {key.rstrip('.(')}"
 
 
-def time_limits(file: File) -> Findings:
-    """Code that an application calls may run in a task that is being cancelled."""
-    if file.module.startswith(("client/", "runtime/", "schemas/", "sync/")):
-        for line, key in _uses(file):
-            if key in ("asyncio.timeout", "asyncio.timeout_at"):
-                yield line, f"use `runtime.time_limit`: {key} fails in a cancelled task before Python 3.11.3"
-
-
 def _uses(file: File) -> Iterator[tuple[int, str]]:
     """What a file imports, uses and calls, spelled like the keys of `ADAPTERS`."""
     for node in file.nodes:
@@ -449,7 +441,6 @@ RULES: Final[dict[str, tuple[Callable[[File], Findings], ...]]] = {
     r"logcluster/.*\.py": (
         docstrings,
         adapters,
-        time_limits,
         loggers,
         events,
         log_reads,

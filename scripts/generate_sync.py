@@ -273,8 +273,8 @@ class Writer:
 
 
 def as_async(node: ast.FunctionDef | ast.AsyncFunctionDef) -> ast.FunctionDef | ast.AsyncFunctionDef:
-    """A method marked with `@coroutine_function` as the `async def` that it stands for; others unchanged."""
-    if [ast.unparse(decorator) for decorator in node.decorator_list] != ["coroutine_function"]:
+    """A method marked with `@markcoroutinefunction` as the `async def` that it stands for; others unchanged."""
+    if [ast.unparse(decorator) for decorator in node.decorator_list] != ["markcoroutinefunction"]:
         return node
     return ast.AsyncFunctionDef(**{**vars(node), "decorator_list": [], "returns": ast.Constant(None)})
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps
+from inspect import markcoroutinefunction
 from typing import Any, TypeVar, cast
 
 from logcluster.client.outputs import running_input
-from logcluster.client.queue.delivery import coroutine_function
 
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
@@ -25,4 +25,4 @@ def announced(method: Method) -> Method:
         work.__qualname__ = method.__qualname__  # for the warning that it was never awaited
         return cast("Coroutine[Any, Any, Any]", work)
 
-    return cast("Method", coroutine_function(call))
+    return cast("Method", markcoroutinefunction(call))

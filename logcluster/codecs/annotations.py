@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
-import sys
+from annotationlib import Format
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -18,13 +18,8 @@ UNTYPED: Final[tuple[Any, Any]] = (bytes | None, bytes)
 _RECORD_CLASSES: Final = frozenset({"ConsumerRecord", "BlockingRecord"})
 """By name, because the client imports this package."""
 
-if sys.version_info >= (3, 14):
-    from annotationlib import Format
-
-    # Annotations are evaluated on access, which by default raises for a name that is not defined.
-    _signature = partial(inspect.signature, annotation_format=Format.FORWARDREF)  # noqa: TID251
-else:
-    _signature = inspect.signature  # noqa: TID251
+# Annotations are evaluated on access, which by default raises for a name that is not defined.
+_signature = partial(inspect.signature, annotation_format=Format.FORWARDREF)  # noqa: TID251
 
 
 def why_not_callable(function: Callable[..., object], *, argument_count: int) -> str | None:
@@ -80,7 +75,7 @@ def _annotation(function: Callable[..., object]) -> object:
     """The evaluated annotation of the first parameter. The others may name types that exist only for type checkers."""
     try:
         parameter = next(iter(_signature(function).parameters.values()))
-    except (TypeError, ValueError, StopIteration):
+    except TypeError, ValueError, StopIteration:
         return None
     if parameter.annotation is parameter.empty:
         return None

@@ -215,9 +215,7 @@ class Boundary:
                         remaining = context.time_remaining()
                         if remaining is None or remaining > deadline_max:
                             return await self._capped(behaviour, request, context)
-                    response = await behaviour(request, context)
-                    _raise_lost_cancellation()
-                    return response
+                    return await behaviour(request, context)
                 except (Exception, asyncio.CancelledError) as error:
                     known = self._status_of(method, error, context)
                     if known is None:
@@ -246,7 +244,6 @@ class Boundary:
                         await _write_all(produced, context)
                     else:
                         await produced
-                    _raise_lost_cancellation()
                     return
                 except (Exception, asyncio.CancelledError) as error:
                     known = self._status_of(method, error, context)
@@ -308,16 +305,6 @@ def _sharing(behaviour: Behaviour, shares: Shares) -> Behaviour:
         return shares.answer(caller_of(context), work, context.time_remaining) if shares.is_timing else work
 
     return run
-
-
-def _raise_lost_cancellation() -> None:
-    """Cancel a handler that has answered although it was cancelled.
-
-    On Python 3.11 a TaskGroup under `except*` can lose its task's cancellation (python/cpython issue 116720).
-    """
-    task = asyncio.current_task()
-    if task is not None and task.cancelling():
-        raise asyncio.CancelledError
 
 
 async def _write_all(responses: AsyncIterator[Any], context: Any) -> None:

@@ -21,7 +21,7 @@ def write_parts(transport: asyncio.WriteTransport, parts: Sequence[Part]) -> Non
     if sum(map(len, parts)) <= JOINED_SIZE_BYTES_MAX:
         transport.write(b"".join(parts))
     elif is_uvloop_tcp(transport):
-        # asyncio's `writelines` joins the parts in 3.11, and skips flow control in some later versions.
+        # asyncio's `writelines` skips flow control in some versions.
         transport.writelines(parts)
     else:
         for chunk in _chunks(parts, is_encrypted=transport.get_extra_info("ssl_object") is not None):

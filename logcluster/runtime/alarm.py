@@ -1,6 +1,6 @@
 """A repeating alarm that one thread waits for, and that another can postpone without waking the first.
 
-It uses Linux's timerfd, which `os` offers only from Python 3.13. Where that is unavailable, postponing has no effect.
+It uses Linux's timerfd. Where that is unavailable, postponing has no effect.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class Alarm:
 
     def __init__(self, interval_s: float) -> None:
         self._interval_s = interval_s
-        self._libc = ctypes.PyDLL(None)  # keeps the GIL; neither call blocks
+        self._libc = ctypes.PyDLL(None)  # unlike `os`, it keeps the GIL; neither call blocks
         create = getattr(self._libc, "timerfd_create", None)
         self._descriptor: int = -1 if create is None else create(_CLOCK_MONOTONIC, os.O_CLOEXEC)
         self.postpone(interval_s)

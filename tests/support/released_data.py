@@ -14,7 +14,6 @@ import pytest
 from compatibility.recorded_releases import RELEASES, Release
 
 import logcluster
-from chaos.releases import unpack
 
 
 class Archive(NamedTuple):
@@ -31,7 +30,7 @@ class Archive(NamedTuple):
 
     def unpack(self, directory: Path) -> None:
         with tarfile.open(self.release.folder / f"{self.kind}-{self.ending}.tar.gz") as files:
-            unpack(files, directory)
+            files.extractall(directory)
 
     def __str__(self) -> str:
         return f"{self.release}-{self.kind}-{self.ending}"

@@ -58,7 +58,6 @@ PLANTED = [
     ("logcluster/client/a.py", MODULE + "str(error).startswith('no')", "not by its message"),
     ("logcluster/client/a.py", MODULE + "error.details() == 'closed'", "not by its message"),
     ("logcluster/client/a.py", MODULE + "re.search('x', self._error.message)", "not by its message"),
-    ("logcluster/client/a.py", MODULE + "asyncio.timeout(1)", "time_limit"),
     ("bench/a.py", "\n# TODO", "unfinished"),
     ("tests/unit/test_two.py", "\nfrom test_one import helper", "tests/support"),
     ("docs/a.md", "```\n\n```\n[a](other.md)", "there is no other.md"),

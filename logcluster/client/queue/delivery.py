@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
-import sys
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from functools import wraps
+from inspect import markcoroutinefunction
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVar
 
@@ -49,15 +48,6 @@ def failure(error: BaseException) -> Outcome:
         return RETURN
     name = safe_text(type(error).__name__)
     return Outcome(pb.SETTLEMENT_KIND_RELEASE, error=name, reason=safe_text(error), traceback=format_traceback(error))
-
-
-def coroutine_function(method: Method) -> Method:
-    """Mark a method that returns a coroutine, so that `unittest.mock` and others treat it like an `async def`."""
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(method)
-    else:  # 3.11 has no marker; `inspect` reads this flag, and the interpreter ignores it in a call
-        method.__code__ = method.__code__.replace(co_flags=method.__code__.co_flags | inspect.CO_COROUTINE)
-    return method
 
 
 class Owner(Protocol):
@@ -140,7 +130,7 @@ class Delivery(ConsumerRecord[Value_co, Key_co]):
         """
         await self._lease.owner.settle((self,), ACCEPT)
 
-    @coroutine_function
+    @markcoroutinefunction
     def nack(self, *, delay_ms: int | None = None, error: str = "", reason: str = "") -> Coroutine[Any, Any, None]:
         """Fail the delivery, so that this or another worker can retry the record.
 
@@ -161,7 +151,7 @@ class Delivery(ConsumerRecord[Value_co, Key_co]):
         """
         return self._lease.owner.intend((self,), released(delay_ms, error, reason))
 
-    @coroutine_function
+    @markcoroutinefunction
     def reject(self, *, error: str = "", reason: str = "") -> Coroutine[Any, Any, None]:
         """Reject the record as unprocessable. It is not retried, and by default it becomes a dead letter.
 

@@ -7,6 +7,7 @@ import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from inspect import markcoroutinefunction
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Generic, Self
 
@@ -23,7 +24,6 @@ from logcluster.client.queue.delivery import (
     Delivery,
     Outcome,
     ThreadDelivery,
-    coroutine_function,
     failure,
     rejected,
     released,
@@ -500,7 +500,7 @@ class Queue(Generic[Value_co, Key_co]):
         """
         await self.settle(deliveries, ACCEPT)
 
-    @coroutine_function
+    @markcoroutinefunction
     def nack(
         self,
         deliveries: Sequence[Delivery[Any, Any]],
@@ -526,7 +526,7 @@ class Queue(Generic[Value_co, Key_co]):
         """
         return self.intend(deliveries, released(delay_ms, error, reason))
 
-    @coroutine_function
+    @markcoroutinefunction
     def reject(
         self, deliveries: Sequence[Delivery[Any, Any]], *, error: str = "", reason: str = ""
     ) -> Coroutine[Any, Any, None]:

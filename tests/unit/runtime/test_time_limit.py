@@ -1,4 +1,4 @@
-"""A time limit behaves the same in a task that is being cancelled, on every supported Python."""
+"""A time limit behaves the same in a task that is being cancelled."""
 
 import asyncio
 from contextlib import suppress

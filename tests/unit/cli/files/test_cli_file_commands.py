@@ -18,7 +18,6 @@ from support.broker.stored_logs import BATCH_SIZE_BYTES, append, append_batch, o
 from support.open_gaps import open_gaps
 from typer.testing import CliRunner
 
-from chaos.releases import unpack
 from logcluster.broker.rebuild.stopped_node import inspect_node
 from logcluster.broker.rebuild.stored_metadata import stored_voters
 from logcluster.cli.debug.lines import described
@@ -104,7 +103,7 @@ def test_the_tools_see_records_that_only_the_journal_holds(tmp_path: Path, runni
 
 def released(tmp_path: Path, release: str = "0bff31b1", name: str = "state-killed") -> list[Path]:
     with tarfile.open(RELEASED / release / f"{name}.tar.gz") as archive:
-        unpack(archive, tmp_path)
+        archive.extractall(tmp_path)
     return sorted(path.parent for path in tmp_path.rglob("identity.json"))
 
 
