@@ -8,10 +8,8 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import TypeVar
 
 Figures = Mapping[str, float]
-System = TypeVar("System")
 IDLE_CORES = 0.2
 
 
@@ -64,10 +62,10 @@ def table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """A Markdown table whose columns are also straight where Markdown is not shown."""
     widths = [max(len(row[column]) for row in (header, *rows)) for column in range(len(header))]
     lines = [header, ["-" * width for width in widths], *rows]
-    return "\n".join("| " + " | ".join(map(str.ljust, line, widths)) + " |" for line in lines)
+    return "\n".join("| " + " | ".join(map(str.ljust, line, widths, strict=False)) + " |" for line in lines)
 
 
-def in_turns(
+def in_turns[System](
     sides: Mapping[str, Callable[[], AbstractContextManager[System]]],
     rounds: int,
     measure: Callable[[System], list[float]],

@@ -48,7 +48,7 @@ async def fill(client: logcluster.Client, topic: str, brokers: Sequence[int]) ->
             for _ in range(RECORDS_MAX):
                 try:
                     await producer.send(topic, value, partition=partition)
-                except (DiskFull, LeaderNotAvailable):
+                except DiskFull, LeaderNotAvailable:
                     break
             else:
                 raise NotDone(f"the disk of broker {broker_id} is not full after {RECORDS_MAX * VALUE_BYTES} bytes")

@@ -73,7 +73,7 @@ class Kind:
 
 
 def _each(active: ActiveFault, undo: Callable[[int], Awaitable[None]]) -> None:
-    active.undo += [lambda broker_id=broker_id: undo(broker_id) for broker_id in active.brokers]  # type: ignore[misc]
+    active.undo += [lambda broker_id=broker_id: undo(broker_id) for broker_id in active.brokers]
 
 
 async def _restart(target: Target, broker_id: int) -> None:

@@ -86,7 +86,7 @@ class ClusterWatch:
                 try:
                     epochs = await self.look()
                     file.write(json.dumps(self._line(epochs)) + "\n")
-                except (LogClusterError, TimeoutError):
+                except LogClusterError, TimeoutError:
                     pass
                 await asyncio.sleep(INTERVAL_S)
 
@@ -161,7 +161,7 @@ class ClusterWatch:
         """Are all partitions led, with all their replicas in sync?"""
         try:
             await self.look()
-        except (LogClusterError, TimeoutError):
+        except LogClusterError, TimeoutError:
             return False
         seen = self._seen
         wanted = min(replicas, len(self._target.broker_ids))

@@ -32,7 +32,7 @@ class ReadBack:
         try:
             flight = json.loads(value or b"")
             number = int(flight["row"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             self.changed += 1
             return
         if not 0 <= number < len(self.source):

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Generic, TypeVar
-
-Connection = TypeVar("Connection", bound=asyncio.BufferedProtocol)
+from typing import Any
 
 
-class MemoryWire(asyncio.Transport, Generic[Connection]):
+class MemoryWire[Connection: asyncio.BufferedProtocol](asyncio.Transport):
     """A client's end of a connection. What it sends waits while the listener has paused reading."""
 
     def __init__(self, connection: Connection) -> None:

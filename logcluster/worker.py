@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, overload
 
 from logcluster.client.client import Client
 from logcluster.client.futures import lost_records
@@ -39,7 +39,6 @@ __all__ = ["JobExited", "TimeLimitExceeded", "blocking_client", "blocking_produc
 
 logger = logging.getLogger("logcluster.worker")
 
-Shared = TypeVar("Shared")
 _PRODUCERS_MAX: Final = 100
 _LOSS_CHECK_MS: Final = 250
 
@@ -124,7 +123,7 @@ def _async_clients(name: str) -> _Clients:
     return clients
 
 
-def _find(shared: list[tuple[object, Shared]], types: object) -> Shared | None:
+def _find[Shared](shared: list[tuple[object, Shared]], types: object) -> Shared | None:
     """The producer for these types; None if there is none yet, but room for one."""
     found = next((one for known, one in shared if known == types), None)
     if found is None and len(shared) >= _PRODUCERS_MAX:

@@ -65,7 +65,7 @@ def _entries(directory: Path) -> Iterator[Entry]:
     for path in directory.rglob("result.json"):
         try:
             facts = json.loads(path.read_text(encoding="utf-8"))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             facts = None
         where = path.parent.relative_to(directory).as_posix()
         yield Entry(where, facts if isinstance(facts, dict) else {})

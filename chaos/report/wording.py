@@ -51,7 +51,7 @@ def wall_date(wall_ns: int) -> str:
 def _utc(wall_ns: int) -> datetime:
     try:
         return datetime.fromtimestamp(wall_ns // 1_000_000_000, UTC)
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return datetime.fromtimestamp(0, UTC)
 
 

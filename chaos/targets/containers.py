@@ -124,7 +124,7 @@ class ContainerTarget:
         for broker_id in self._brokers:
             try:
                 await engine.save_log(self._container_of(engine, broker_id), self.log_path(broker_id))
-            except (FaultFailed, KeyError):
+            except FaultFailed, KeyError:
                 continue  # it was never made
         await engine.remove()
         self._running.clear()

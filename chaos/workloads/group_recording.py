@@ -82,7 +82,7 @@ class MemberRecorder:
             is_going_on = goes_on_elsewhere(state, error)
             if is_going_on and isinstance(error, OffsetOutOfRange):
                 key = key_of(state.topic, state.partition)
-                meta = self.meta | {"why": "out_of_range", "from": {key: position}}
+                meta: dict[str, Any] = self.meta | {"why": "out_of_range", "from": {key: position}}
                 self._starting[state] = self._marks.invoke("resume", [key], **meta)
             return is_going_on
 

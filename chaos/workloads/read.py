@@ -109,7 +109,7 @@ class ReadWorker(Worker):
             )
             return
         batches = consumer.batches(max_records=options.records_per_poll_max, max_wait_ms=options.poll_ms)
-        async with aclosing(cast("AsyncGenerator[list[ConsumerRecord], None]", batches)) as generator:
+        async with aclosing(cast("AsyncGenerator[list[ConsumerRecord]]", batches)) as generator:
             await self._poll_with(lambda: anext(generator), voice, deadline_ms)
 
     async def _poll_with(

@@ -98,7 +98,7 @@ class _Watched:
         async def watched(request: Request) -> Answer:
             try:
                 return await handler(request)
-            except (FrameError, LogClusterError):
+            except FrameError, LogClusterError:
                 raise
             except Exception as error:
                 self.found.append(error)

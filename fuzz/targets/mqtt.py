@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from fuzz.mqtt_rig import FORBIDDEN, decode_all, mqtt_rig
 from fuzz.target import CHUNK_SIZES_BYTES, Target, in_loop
@@ -44,8 +44,6 @@ TALK: Final[tuple[p.Packet, ...]] = (
     p.Notice(p.DISCONNECT, Reason.DISCONNECT_WITH_WILL, {Property.SESSION_EXPIRY: 1}),
 )
 
-Result = TypeVar("Result")
-
 
 def client_frame(payload: bytes, first: int = 0x82) -> bytes:
     """Return a WebSocket frame with a mask of zeros. By default it is a whole binary message."""
@@ -53,7 +51,7 @@ def client_frame(payload: bytes, first: int = 0x82) -> bytes:
     return bytes((first,)) + size + bytes(4) + payload
 
 
-def _unless_refused(work: Callable[[], Result]) -> Result | None:
+def _unless_refused[Result](work: Callable[[], Result]) -> Result | None:
     try:
         return work()
     except MqttError:

@@ -17,12 +17,12 @@ def read_messages(data: bytes) -> None:
     try:
         response = messages.read_response(data)
         assert not isinstance(response, list) or b"".join(messages.encode_data(response)) == data
-    except (ValueError, DecodeError):
+    except ValueError, DecodeError:
         pass
     try:
         request = messages.read_request(data)
         assert not isinstance(request, messages.Reports) or messages.encode_reports(*request) == data
-    except (ValueError, DecodeError):
+    except ValueError, DecodeError:
         pass
 
 

@@ -208,7 +208,7 @@ async def authorized(authenticator: Authenticator, authorization: str, caller: C
 def _name_and_password(encoded: str) -> tuple[str, str]:
     try:
         name, separator, password = b64decode(encoded, validate=True).decode().partition(":")
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         separator = ""
     if not separator:
         raise errors.AuthenticationFailed("the Basic credentials in `authorization` are malformed")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 
 from logcluster.api.deadlines import remaining_ms
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
@@ -28,8 +28,6 @@ from logcluster.wire.status import error_detail
 Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent."""
 STATES: Final = get_args(GroupState)
-
-Answer = TypeVar("Answer")
 
 
 class GroupServicer(groups_pb2_grpc.GroupServiceServicer):
@@ -168,7 +166,7 @@ class GroupServicer(groups_pb2_grpc.GroupServiceServicer):
         return messages.events_to_message(events)
 
 
-async def _each(
+async def _each[Answer](
     groups: Sequence[str], work: Callable[[str], Awaitable[Answer]], failed: Callable[[str, Any], Answer]
 ) -> list[Answer]:
     """One answer per group, in order."""

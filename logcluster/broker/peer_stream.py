@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import grpc
 from google.protobuf.message import Message
@@ -27,7 +27,6 @@ RECONNECT_MS_MAX: Final = 200
 STABLE_MS: Final = 1_000
 """An attempt that ends sooner counts as failed, even if the stream was accepted."""
 
-Frame = TypeVar("Frame", bound=Message)
 Frame_contra = TypeVar("Frame_contra", bound=Message, contravariant=True)
 
 
@@ -50,7 +49,7 @@ class StreamHandler(Protocol[Frame_contra]):
         """The stream has ended, or could not be opened."""
 
 
-class PeerStream(Generic[Frame]):
+class PeerStream[Frame: Message]:
     """The calling end, which reconnects with backoff.
 
     Args:
@@ -119,7 +118,7 @@ class PeerStream(Generic[Frame]):
             call.cancel()
 
 
-async def serve_stream(
+async def serve_stream[Frame: Message](
     stream: DirectStream,
     frames: AsyncIterator[Frame],
     frame_type: type[Frame],

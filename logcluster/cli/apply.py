@@ -153,7 +153,7 @@ def read_password(directory: Path, key: str, source: str) -> str:
                 text, where = decode(file.read(PASSWORD_BYTES_MAX)), str(path)
         except OSError as error:
             raise failure_of(error) from error
-        except (InvalidValueError, ValueError):
+        except InvalidValueError, ValueError:
             raise CommandFailed(f"{path} is not a text file", hint="save the password as UTF-8") from None
     password = text.partition("\n")[0].rstrip("\r")
     if not password:
@@ -179,7 +179,7 @@ async def _is_password(settings: Settings, user: str, password: str) -> bool:
                 return True
         except AuthenticationFailed:
             return False
-        except (Overloaded, UnavailableError):
+        except Overloaded, UnavailableError:
             # Each changed password is a failed login. A broker that limits their rate can look unreachable.
             if clock.monotonic_ms() >= deadline_ms:
                 raise

@@ -149,7 +149,7 @@ def complete_local_brokers(context: typer.Context, incomplete: str) -> Offered:
 
     try:
         cluster = DevCluster.load(Path(context.params.get("data") or chosen_directory()))
-    except (LogClusterError, OSError):
+    except LogClusterError, OSError:
         return []
     states = [(str(plan.node_id), cluster.processes.state(plan.node_id).value) for plan in cluster.plans]
     return _beginning_with(incomplete, states)

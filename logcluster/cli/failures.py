@@ -148,7 +148,7 @@ def is_closed_pipe(stream: TextIO | None) -> bool:
     """Return whether the reader of this stream has closed it (`| head`)."""
     try:
         descriptor = stream.fileno()  # type: ignore[union-attr]
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return False
     poll = select.poll()
     poll.register(descriptor, 0)

@@ -188,7 +188,7 @@ async def show(
         note(f"reference {one.name}={one.subject}:{one.version}")
     try:
         echo_json(json.loads(schema.text), indent=2)  # the escapes of `echo` are not valid in JSON
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         echo(*schema.text.expandtabs(4).splitlines())
 
 

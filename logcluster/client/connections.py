@@ -140,7 +140,7 @@ class Stubs:
         self.transactions: Any = TransactionServiceStub(channel)
 
 
-async def call(method: Callable[..., Awaitable[Response]], request: object, *, timeout_ms: int) -> Response:
+async def call[Response](method: Callable[..., Awaitable[Response]], request: object, *, timeout_ms: int) -> Response:
     """Call a stub's method with a deadline.
 
     Raises:
@@ -153,7 +153,7 @@ async def call(method: Callable[..., Awaitable[Response]], request: object, *, t
         raise error_from_rpc(error) from error
 
 
-async def call_patiently(
+async def call_patiently[Response](
     method: Callable[..., Awaitable[Response]], request: object, *, timeout_ms: int, silence_ms_max: int
 ) -> Response:
     """As `call`, where the answer may take long: the call fails, as at its deadline, when the broker falls silent.

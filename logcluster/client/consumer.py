@@ -164,7 +164,7 @@ class Consumer(Generic[Value_co, Key_co]):
         """Iterate over records. After a cancellation or an error, the iterator continues with the next record."""
         return self._iterator(self._records)
 
-    def _iterator(self, begin: Callable[[Renew, Loop], AsyncGenerator[Item, None]]) -> Resumable[Item]:
+    def _iterator(self, begin: Callable[[Renew, Loop], AsyncGenerator[Item]]) -> Resumable[Item]:
         loop = self._foreign_loop or Loop()
         iterator = Resumable(lambda renew: begin(renew, loop))
         if loop is not self._foreign_loop:
@@ -185,7 +185,7 @@ class Consumer(Generic[Value_co, Key_co]):
     def _begin_reading(self, loop: Loop | None) -> None:
         """A loop takes its first step, or with None, the application reads in another way."""
 
-    async def _records(self, renew: Renew, loop: Loop) -> AsyncGenerator[ConsumerRecord[Any, Any], None]:
+    async def _records(self, renew: Renew, loop: Loop) -> AsyncGenerator[ConsumerRecord[Any, Any]]:
         try:
             self._begin_reading(loop)
             while True:
@@ -247,7 +247,7 @@ class Consumer(Generic[Value_co, Key_co]):
         max_wait_ms: int | None,
         renew: Renew,
         loop: Loop,
-    ) -> AsyncGenerator[Taken, None]:
+    ) -> AsyncGenerator[Taken]:
         try:
             self._begin_reading(loop)
             while True:

@@ -346,7 +346,7 @@ class DeadLetters:
 
     async def _records(
         self, topic: str, spans: Mapping[int, range], *, size_bytes: int = 2 * MIB
-    ) -> AsyncGenerator[ConsumerRecord, None]:
+    ) -> AsyncGenerator[ConsumerRecord]:
         """The committed records at these offsets. Waits for transactions that are open below the end."""
         wanted = {partition: span for partition, span in spans.items() if span}
         if not wanted:
@@ -384,7 +384,7 @@ class DeadLetters:
     async def _amqp_listings(self, name: QueueName, directory: QueueDirectory) -> builtins.list[DeadLetterListing]:
         try:
             holder = await LetterQueue.open(self._client.admin, name)
-        except (UnknownTopicOrPartition, QueueNotFound):  # deleted since it was listed, or on a standby
+        except UnknownTopicOrPartition, QueueNotFound:  # deleted since it was listed, or on a standby
             return []
         if holder.has_consumers:  # it may be a busy work queue behind a delay queue
             return []
@@ -442,7 +442,7 @@ class DeadLetters:
     async def _spans(self, topic: str, ends: Sequence[int], within: Mapping[int, range] | None) -> dict[int, range]:
         """The offsets that are in the log and selected, by partition."""
         begins = await self._client.admin.list_offsets(topic, "earliest")
-        spans = dict(enumerate(map(range, begins, ends)))
+        spans = dict(enumerate(map(range, begins, ends, strict=False)))
         if within is None:
             return spans
         return {
@@ -466,7 +466,7 @@ class DeadLetters:
 
     def _letters(
         self, group: str, source: str | LetterQueue, is_wanted: _Filter, work: DeadLetterJob | None = None
-    ) -> AsyncGenerator[DeadLetter, None]:
+    ) -> AsyncGenerator[DeadLetter]:
         """The undecided dead letters that are wanted, and that the job admits."""
         if isinstance(source, LetterQueue):
             return _in_queue(group, source, is_wanted, work)
@@ -474,7 +474,7 @@ class DeadLetters:
 
     async def _in_topic(
         self, group: str, topic: str, is_wanted: _Filter, work: DeadLetterJob | None
-    ) -> AsyncGenerator[DeadLetter, None]:
+    ) -> AsyncGenerator[DeadLetter]:
         if not await self._exists(topic):
             return
         undecided = await self._find_undecided(topic, await self._client.admin.list_offsets(topic), work)
@@ -569,7 +569,7 @@ def _joined(first: DeadLetterReceipt, second: DeadLetterReceipt) -> DeadLetterRe
 
 async def _in_queue(
     group: str, holder: LetterQueue, is_wanted: _Filter, work: DeadLetterJob | None
-) -> AsyncGenerator[DeadLetter, None]:
+) -> AsyncGenerator[DeadLetter]:
     offsets = None if work is None else work.selection.offsets
     with_expired = is_wanted.fields.get("reason") == "expired"
     held_keys: set[bytes | None] = set()

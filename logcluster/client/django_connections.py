@@ -10,11 +10,9 @@ import logging
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 logger = logging.getLogger("logcluster.client")
-
-Result = TypeVar("Result")
 
 
 def uses_django() -> bool:
@@ -40,13 +38,13 @@ def as_request() -> Iterator[None]:
                 caches.close_caches()
 
 
-def call_as_request(function: Callable[..., Result], *arguments: object) -> Result:
+def call_as_request[Result](function: Callable[..., Result], *arguments: object) -> Result:
     """Call a function within `as_request`."""
     with as_request():
         return function(*arguments)
 
 
-def call_and_repair(function: Callable[[], Result]) -> Result:
+def call_and_repair[Result](function: Callable[[], Result]) -> Result:
     """Call a function, and then close only the broken connections of this thread."""
     try:
         return function()

@@ -5,11 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 from logcluster.runtime.time_limit import time_limit
-
-Record = TypeVar("Record")
 
 
 class TimeLimitExceeded(Exception):
@@ -36,6 +33,6 @@ async def handler_limit(limit_ms: int) -> AsyncIterator[asyncio.Timeout]:
         raise exceeded(limit_ms)
 
 
-async def call_within(limit_ms: int, handler: Callable[[Record], Awaitable[object]], record: Record) -> None:
+async def call_within[Record](limit_ms: int, handler: Callable[[Record], Awaitable[object]], record: Record) -> None:
     async with handler_limit(limit_ms):
         await handler(record)

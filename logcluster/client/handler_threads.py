@@ -5,19 +5,18 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 from logcluster.model.errors import ShuttingDown
 from logcluster.runtime.threads import new_latch
 
-Result = TypeVar("Result")
 _CLOSED_CHECK_S: Final = 1.0
 calling_runner: Final[ContextVar[object]] = ContextVar("logcluster_handler", default=None)
 running_calls: Final[set[object]] = set()
 """One entry for each handler that is running in a thread. Hot paths test this before `is_handler_thread`."""
 
 
-def run_handler(runner: object, function: Callable[[], Result]) -> Result:
+def run_handler[Result](runner: object, function: Callable[[], Result]) -> Result:
     """Call a handler in the current thread and context, and mark both as the handler's."""
     calling_runner.set(runner)
     running_calls.add(function)
@@ -37,7 +36,7 @@ def is_handler_thread(loop: object) -> bool:
     )
 
 
-def call_and_wait(loop: object, function: Callable[[], Result]) -> Result:
+def call_and_wait[Result](loop: object, function: Callable[[], Result]) -> Result:
     """Call a function on an event loop that runs in another thread, and return its result.
 
     Raises:

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import copy_context
 from functools import partial
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from logcluster.client.django_connections import SharedThread, call_and_repair, uses_django
 from logcluster.client.error_text import safe_text
@@ -26,7 +26,6 @@ from logcluster.runtime.disk import ThreadedDisk
 
 logger = logging.getLogger("logcluster.client")
 
-Record = TypeVar("Record", bound=ConsumerRecord)
 CONCURRENCY_MAX: Final = 10_000
 THREAD_GRACE_MS: Final = 5_000
 """How long `process` waits for handler threads when it ends with an error or is cancelled."""
@@ -48,7 +47,7 @@ class HandlerThreads(Protocol):
         ...
 
 
-class HandlerRunner(Generic[Record]):
+class HandlerRunner[Record: ConsumerRecord]:
     """The handler of one call of `process`; `close` it when that call ends.
 
     Args:

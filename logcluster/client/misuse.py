@@ -7,13 +7,12 @@ must not stop the worker. So the code that detects the mistake marks the error.
 
 from __future__ import annotations
 
-from typing import Final, NoReturn, TypeVar
+from typing import Final, NoReturn
 
-Error = TypeVar("Error", bound=Exception)
 _MARK: Final = "_logcluster_misuse"
 
 
-def misuse(error: Error) -> Error:
+def misuse[Error: Exception](error: Error) -> Error:
     """Mark an error as a usage error, and return it."""
     setattr(error, _MARK, True)
     return error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from typing import Literal, TypeVar
+from typing import Literal
 
 from logcluster.client.connections import call
 from logcluster.client.context import Context
@@ -25,7 +25,6 @@ from logcluster.runtime.fan_out import fan_out
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.status import error_from_detail
 
-Result = TypeVar("Result")
 Isolation = Literal["read_uncommitted", "read_committed"]
 Query = Literal["earliest", "latest"] | Timestamp
 
@@ -50,7 +49,7 @@ def isolation_to_wire(isolation: str) -> data_pb2.Isolation.ValueType:
     return value
 
 
-async def retry_lookup(attempt: Callable[[int], Awaitable[Result]], context: Context) -> Result:
+async def retry_lookup[Result](attempt: Callable[[int], Awaitable[Result]], context: Context) -> Result:
     """Repeat a lookup until the request timeout, as `retry` does, and log it if the object store is the obstacle.
 
     Raises:

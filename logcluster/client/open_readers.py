@@ -54,7 +54,7 @@ async def _close(timeout_ms: int, unfinished: list[LogClusterError], reader: Rea
     try:
         async with time_limit(timeout_ms + LEAVE_MS):
             await reader.close(timeout_ms=timeout_ms)
-    except (TimeoutError, RequestTimedOut):
+    except TimeoutError, RequestTimedOut:
         unfinished.append(RequestTimedOut(f"group {reader._group}: the last acknowledgements are not confirmed"))
     except LogClusterError as error:
         unfinished.append(error)

@@ -190,7 +190,7 @@ class Producer(Generic[Value, Key]):
         self._context.origin.check()
         try:
             await self._finish(is_hurried=error_type is not None and issubclass(error_type, _INTERRUPTIONS))
-        except (asyncio.CancelledError, KeyboardInterrupt):
+        except asyncio.CancelledError, KeyboardInterrupt:
             if unfinished := self._unfinished():
                 logger.error("closing a producer was interrupted: %s", "; ".join(unfinished))
             raise

@@ -9,12 +9,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain
 from operator import attrgetter
-from typing import Any, Generic, Protocol, Self, TypeVar, cast
+from typing import Any, Generic, Protocol, Self, cast
 
 from logcluster.client.records import ConsumerRecord, Headers, Key_co, Value_co
 from logcluster.record.columns import ReadRecords, make_many
-
-Item = TypeVar("Item")
 
 
 class ColumnSource(Protocol):
@@ -162,7 +160,7 @@ def _joined_offsets(parts: Sequence[ColumnSource]) -> Sequence[int]:
     return joined
 
 
-def _joined(columns: Iterable[Iterable[Item]]) -> list[Item]:
+def _joined[Item](columns: Iterable[Iterable[Item]]) -> list[Item]:
     joined: list[Item] = []
     for column in columns:
         joined += column

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Generic, Literal, NamedTuple, Self
-
-from typing_extensions import TypeVar
+from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar
 
 from logcluster.core.message.properties import MessageProperties
 from logcluster.model.errors import InvalidRequest, LogClusterError, RequestError

@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from typing import TYPE_CHECKING, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Self
 
-Item = TypeVar("Item")
 Renew = Callable[[], None]
 """Called by the generator before an exception leaves it."""
 
 
-class Resumable(Generic[Item]):
+class Resumable[Item]:
     """An asynchronous iterator that can continue after an error or a cancellation, unlike a generator."""
 
     __slots__ = ("__anext__", "__weakref__", "_begin", "_generator")
@@ -25,7 +24,7 @@ class Resumable(Generic[Item]):
 
         def __anext__(self) -> Awaitable[Item]: ...
 
-    def __init__(self, begin: Callable[[Renew], AsyncGenerator[Item, None]]) -> None:
+    def __init__(self, begin: Callable[[Renew], AsyncGenerator[Item]]) -> None:
         """`begin` creates a generator, which must call its argument before it raises anything but `GeneratorExit`."""
         self._begin = begin
         self._renew()

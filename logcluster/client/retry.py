@@ -9,14 +9,13 @@ import random
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from logcluster.client.throttling import retry_after_ms
 from logcluster.model.backoff import doubled_ms
 from logcluster.model.errors import LogClusterError, RequestTimedOut, StorageQuotaExceeded
 from logcluster.runtime.clock import Clock
 
-Result = TypeVar("Result")
 STANDSTILL_MS_MIN: Final = 1_000
 """An attempt that ends so long after its time was not waited for: the event loop stood still."""
 
@@ -86,7 +85,7 @@ def is_transient(error: LogClusterError) -> bool:
     return error.retriable and "limit" not in error.facts and not isinstance(error, StorageQuotaExceeded)
 
 
-async def retry(
+async def retry[Result](
     call: Callable[[int], Awaitable[Result]],
     *,
     clock: Clock,

@@ -6,14 +6,12 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps
 from inspect import markcoroutinefunction
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from logcluster.client.outputs import running_input
 
-Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 
-
-def announced(method: Method) -> Method:
+def announced[Method: Callable[..., Coroutine[Any, Any, Any]]](method: Method) -> Method:
     """Keep the input of the calling handler open until the coroutine has ended."""
 
     @wraps(method)

@@ -16,7 +16,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import contextmanager, suppress
 from functools import lru_cache, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from logcluster.client.error_text import safe_text
 from logcluster.client.futures import RecordFuture, SentRecords
@@ -56,7 +56,6 @@ TRACESTATE: Final = "tracestate"
 _PROPAGATOR = TraceContextTextMapPropagator()
 """Not the one that the process is configured for: records are kept, and baggage would be kept with them."""
 Attributes = dict[str, str | int]
-Record = TypeVar("Record", bound=ConsumerRecord)
 
 
 # Consuming.
@@ -111,7 +110,9 @@ def processing(
         span.end()
 
 
-def traced(handler: Callable[[Record], Awaitable[object]], *, group: str) -> Callable[[Record], Awaitable[object]]:
+def traced[Record: ConsumerRecord](
+    handler: Callable[[Record], Awaitable[object]], *, group: str
+) -> Callable[[Record], Awaitable[object]]:
     """The handler, with a span around each record."""
 
     async def handle(record: Record) -> None:
@@ -280,7 +281,7 @@ def _begin_sending(
         try:
             names = {name for name, _ in given}
             links = _links([given])
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             names = {TRACEPARENT}  # these are no headers: left as they are for the builder to refuse
     attributes = _attributes("send", topic, None if partition is None else str(partition))
     # By the conventions a span is a producer when its records carry it, and else a mere client.

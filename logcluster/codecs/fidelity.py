@@ -200,5 +200,5 @@ def _fields(cls: Any) -> dict[str, Shape] | None:
 def _hints(cls: type) -> dict[str, Any]:
     try:
         return get_type_hints(cls)
-    except (NameError, TypeError):  # pydantic also resolves the names of enclosing functions
+    except NameError, TypeError:  # pydantic also resolves the names of enclosing functions
         return {}

@@ -29,7 +29,7 @@ def exact_decoder(decode: Callable[[bytes], Any], to_plain: Callable[[Any], Any]
         if _LONG_NUMBER in (b" " + data).translate(_CHARACTER_KINDS):
             try:
                 stored, read = _decode_exactly(data), to_plain(value)
-            except (ValueError, TypeError):  # a type that is only read need not be writable
+            except ValueError, TypeError:  # a type that is only read need not be writable
                 return value
             _compare(stored, read, ())
         return value

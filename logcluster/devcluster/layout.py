@@ -201,7 +201,7 @@ def configured_text(plan: NodePlan, overrides: Sequence[str], name: str) -> str:
     section, _, key = name.partition(".")
     try:
         return str(tomllib.loads(plan.config_path.read_text(encoding="utf-8"))[section][key])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return ""
 
 

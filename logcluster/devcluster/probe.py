@@ -62,7 +62,7 @@ async def readiness_at(
     try:
         async with asyncio.timeout(timeout_ms / 1000):
             status, body = await _get(host, port, path, connection, is_tls=is_tls)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return Readiness(False)
     try:
         facts = json.loads(body)

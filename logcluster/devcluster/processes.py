@@ -170,7 +170,7 @@ def _stat_fields(pid: int) -> list[str] | None:
     """Fields of /proc/PID/stat from the state on; the name before it may hold blanks and parentheses."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     return text.rpartition(")")[2].split()
 

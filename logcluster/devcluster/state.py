@@ -175,7 +175,7 @@ class DevCluster:
                 node = tomllib.loads((directory / f"node-{node_id}" / "node.toml").read_text(encoding="utf-8"))
                 first_port = node["listeners"]["grpc_port"] - PORT_STEP * node_id
                 cluster_id, host = node["cluster"]["id"], node["listeners"]["host"]
-            except (OSError, ValueError, KeyError, TypeError):
+            except OSError, ValueError, KeyError, TypeError:
                 continue
             ports = dev_ports(first_port, max(node_ids) + 1)
             plans = plan_nodes(directory, ports, host=host, machines=_machines_of(directory, node_ids))
@@ -226,7 +226,7 @@ def _as_configured(plan: NodePlan) -> NodePlan:
     try:
         found = tomllib.loads(plan.config_path.read_text(encoding="utf-8"))
         rack, is_standby = found["node"].get("rack", ""), found["quorum"].get("standby", False)
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return plan
     return replace(plan, rack=rack, is_standby=is_standby, is_controller=plan.is_controller and not is_standby)
 
@@ -248,7 +248,7 @@ def running_with(address: str) -> list[str]:
     """
     try:
         cluster = DevCluster.load(chosen_directory())
-    except (LogClusterError, OSError):
+    except LogClusterError, OSError:
         return []
     states = {plan.grpc_endpoint: cluster.processes.state(plan.node_id) for plan in cluster.plans}
     if address not in states:
@@ -265,7 +265,7 @@ def registry_url_with(addresses: Set[str]) -> str | None:
     """Return the schema registry's URL of the dev cluster, if the cluster runs and has all of these addresses."""
     try:
         cluster = DevCluster.load(chosen_directory())
-    except (LogClusterError, OSError):
+    except LogClusterError, OSError:
         return None
     own = {plan.grpc_endpoint for plan in cluster.plans} | {f"localhost:{plan.ports.grpc}" for plan in cluster.plans}
     is_running = any(cluster.processes.state(plan.node_id) is not ProcessState.STOPPED for plan in cluster.plans)

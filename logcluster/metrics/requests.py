@@ -187,7 +187,7 @@ async def _measured(behaviour: Behaviour, request: Any, context: Any, measure: A
     except LogClusterError as error:
         code = status_code_of(error).value[0]
         raise
-    except (grpc.aio.AbortError, NotImplementedError):
+    except grpc.aio.AbortError, NotImplementedError:
         code = _number(context.code())
         raise
     finally:

@@ -8,12 +8,9 @@ sample and the removal of an owner are lost.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
-
-Owner = TypeVar("Owner")
 
 
-class RunningTotals(Generic[Owner]):
+class RunningTotals[Owner]:
     """Totals of several counters over all owners.
 
     Args:
@@ -40,7 +37,7 @@ class RunningTotals(Generic[Owner]):
         return list(self.totals)
 
 
-class Look(Generic[Owner]):
+class Look[Owner]:
     """One sample of all owners: `add` each, then call `end`. The totals do not change until then."""
 
     def __init__(self, totals: RunningTotals[Owner]) -> None:

@@ -29,7 +29,7 @@ def decode_author(text: str) -> Author:
     """A malformed text, which only an import can have stored, is a deleted user."""
     try:
         principal, address, is_user, *roles = map(str, json.loads(text))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         principal, address, is_user, roles = "", "", "1", []
     return Author(Caller(principal, "", address, "", roles=tuple(roles)), is_user == "1")
 

@@ -47,7 +47,7 @@ class LeaderEpochHistory:
     @property
     def entries(self) -> tuple[EpochEntry, ...]:
         """All entries, oldest first."""
-        return tuple(map(EpochEntry, self._epochs, self._starts))
+        return tuple(map(EpochEntry, self._epochs, self._starts, strict=False))
 
     @property
     def latest(self) -> int | None:

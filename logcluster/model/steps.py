@@ -13,7 +13,6 @@ from collections.abc import Generator, Iterable
 from typing import Final, TypeAlias, TypeVar
 
 Result = TypeVar("Result")
-Item = TypeVar("Item")
 
 Steps: TypeAlias = Generator[int, None, Result]
 
@@ -21,7 +20,7 @@ STEP_COST_MAX: Final = 6_000
 """The cost at which a generator should end a step."""
 
 
-def run_all(steps: Steps[Result]) -> Result:
+def run_all[Result](steps: Steps[Result]) -> Result:
     """Run all remaining steps now, and return the result."""
     while True:
         try:
@@ -31,7 +30,7 @@ def run_all(steps: Steps[Result]) -> Result:
             return result
 
 
-def run_one(steps: Steps[Result]) -> Result | None:
+def run_one[Result](steps: Steps[Result]) -> Result | None:
     """Run the next step. Return the result if it was the last step, otherwise None."""
     try:
         next(steps)
@@ -41,7 +40,7 @@ def run_one(steps: Steps[Result]) -> Result | None:
     return None
 
 
-def collect(items: Iterable[Item], *, items_per_step: int) -> Steps[list[Item]]:
+def collect[Item](items: Iterable[Item], *, items_per_step: int) -> Steps[list[Item]]:
     """Build a list from a lazy iterable. The cost of a step is its number of items."""
     collected: list[Item] = []
     for item in items:
@@ -51,7 +50,7 @@ def collect(items: Iterable[Item], *, items_per_step: int) -> Steps[list[Item]]:
     return collected
 
 
-def group_steps(steps: Steps[Result], *, work_max: int) -> Steps[Result]:
+def group_steps[Result](steps: Steps[Result], *, work_max: int) -> Steps[Result]:
     """Merge consecutive steps until their costs add up to `work_max`.
 
     This is for work that has its own unit and its own limit per turn, such as the controller's. The merged steps

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from logcluster.model.ids import TopicPartition
 from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, LogState, Snapshot
@@ -23,11 +23,7 @@ class _Timed(Protocol):
     def at_ms(self) -> int: ...
 
 
-Key = TypeVar("Key")
-Timed = TypeVar("Timed", bound=_Timed)
-
-
-class _Window(Generic[Key, Timed]):
+class _Window[Key, Timed: _Timed]:
     """Two readings of each key. The newer one replaces the older one when it is `window_ms` old."""
 
     def __init__(self, window_ms: int) -> None:

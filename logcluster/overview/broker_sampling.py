@@ -122,7 +122,7 @@ class BrokerSampler:
                 status = await self._client.admin.node_status(facts.broker_id)
         except ClusterAuthorizationFailed as error:  # the broker is up but denies the request
             return BrokerSnapshot(facts=facts, at_ms=self._clock.monotonic_ms(), error=error.message)
-        except (LogClusterError, OSError, TimeoutError):
+        except LogClusterError, OSError, TimeoutError:
             return BrokerSnapshot(facts=facts, at_ms=self._clock.monotonic_ms(), is_reachable=False, error=reason)
         return BrokerSnapshot(
             facts=facts,

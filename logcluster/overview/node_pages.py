@@ -63,7 +63,7 @@ class NodePages:
                 )
             except ssl.SSLCertVerificationError:
                 raise
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 pass  # probably plain text, like most HTTP ports
         return await asyncio.open_connection(host, port)
 

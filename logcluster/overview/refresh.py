@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from logcluster.model.errors import LogClusterError, RequestTimedOut
 from logcluster.runtime.scope import TaskScope
@@ -16,7 +16,6 @@ from logcluster.runtime.scope import TaskScope
 if TYPE_CHECKING:
     from logcluster.runtime.clock import Clock
 
-Value = TypeVar("Value")
 
 DENIED_PAUSE_MS: Final = 15 * 60 * 1000
 """How long a denied request is not repeated. Each denial is an event in the broker's audit log."""
@@ -34,7 +33,7 @@ def is_denial(error: BaseException | None) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Reading(Generic[Value]):
+class Reading[Value]:
     """The outcome of a request: a value or an error, and the monotonic time at which it arrived."""
 
     at_ms: int
@@ -42,7 +41,7 @@ class Reading(Generic[Value]):
     error: LogClusterError | None = None
 
 
-async def read(ask: Callable[[], Awaitable[Value]], clock: Clock, *, timeout_ms: int) -> Reading[Value]:
+async def read[Value](ask: Callable[[], Awaitable[Value]], clock: Clock, *, timeout_ms: int) -> Reading[Value]:
     """Make a request, and return its result or its failure."""
     try:
         async with asyncio.timeout(timeout_ms / 1000):
@@ -54,7 +53,7 @@ async def read(ask: Callable[[], Awaitable[Value]], clock: Clock, *, timeout_ms:
     return Reading(clock.monotonic_ms(), value)
 
 
-class Fact(Generic[Value]):
+class Fact[Value]:
     """The latest answer to one request.
 
     Attributes:
@@ -132,7 +131,7 @@ class Fact(Generic[Value]):
                 return
 
 
-class Rotation(Generic[Value]):
+class Rotation[Value]:
     """The latest answers to one request for each of many names. A round asks about those that have waited longest.
 
     Args:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from logcluster.model.errors import LogClusterError, TopicAuthorizationFailed
 from logcluster.model.ids import TopicPartition
@@ -45,8 +45,6 @@ SETTINGS_EVERY_MS: Final = 300_000
 CHEAP_REPLICAS_MAX: Final = 3_000
 """Up to this number of replicas, sizes are fetched again after every `invalidate`."""
 MIN_IN_SYNC: Final = "min.insync.replicas"
-
-Item = TypeVar("Item")
 
 
 class Sampler:
@@ -363,5 +361,5 @@ def _why_old(fact: Fact[Any], pending: str) -> str | None:
     return pending if fact.value is None else None
 
 
-def _frozen(items: list[Item] | None) -> tuple[Item, ...] | None:
+def _frozen[Item](items: list[Item] | None) -> tuple[Item, ...] | None:
     return None if items is None else tuple(items)

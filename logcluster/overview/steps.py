@@ -9,7 +9,6 @@ if TYPE_CHECKING:
     from logcluster.client.metadata_cache import TopicFacts
     from logcluster.runtime.clock import Clock
 
-Item = TypeVar("Item")
 Result = TypeVar("Result")
 Steps: TypeAlias = Generator[None, None, Result]
 """A computation that yields wherever it may be paused."""
@@ -17,7 +16,7 @@ Steps: TypeAlias = Generator[None, None, Result]
 ITEMS_PER_STEP: Final = 256
 
 
-def each(
+def each[Item, Result](
     items: Iterable[Item], work: Callable[[Item], Result], *, weight: Callable[[Item], int] = lambda _item: 1
 ) -> Steps[list[Result]]:
     """Apply `work` to each item, with a pause whenever their weights add up to `ITEMS_PER_STEP`."""
@@ -30,12 +29,12 @@ def each(
     return results
 
 
-def each_topic(topics: Iterable[TopicFacts], work: Callable[[TopicFacts], Result]) -> Steps[list[Result]]:
+def each_topic[Result](topics: Iterable[TopicFacts], work: Callable[[TopicFacts], Result]) -> Steps[list[Result]]:
     """As `each`, for work that grows with the number of partitions."""
     return each(topics, work, weight=lambda topic: len(topic.partitions))
 
 
-def at_once(steps: Steps[Result]) -> Result:
+def at_once[Result](steps: Steps[Result]) -> Result:
     """Run a computation without pauses."""
     while True:
         try:
@@ -45,7 +44,7 @@ def at_once(steps: Steps[Result]) -> Result:
             return result
 
 
-async def with_pauses(steps: Steps[Result], clock: Clock) -> Result:
+async def with_pauses[Result](steps: Steps[Result], clock: Clock) -> Result:
     """Run a computation, one step in each turn of the event loop."""
     while True:
         try:

@@ -158,7 +158,7 @@ class BatchBuilder:
     def fill(self, records: Sequence[Record]) -> None:
         """Put records into an empty batch at once. They must be valid, fit, and have their headers in lists."""
         timestamps, *columns = zip(*records, strict=True)
-        if self.record_count or not all(map(self._append, range(len(records)), timestamps, *columns)):
+        if self.record_count or not all(map(self._append, range(len(records)), timestamps, *columns, strict=False)):
             raise InvariantViolation("the records must fit into an empty batch")
         self._base_timestamp_ms, self._max_timestamp_ms = timestamps[0], max(timestamps)
         self.record_count = len(records)

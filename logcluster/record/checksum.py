@@ -48,7 +48,7 @@ def _find_function() -> Callable[[int, int, int], int] | None:
         from google_crc32c import _crc32c
 
         function = ctypes.PyDLL(_crc32c.__file__).crc32c_extend
-    except (ImportError, OSError, AttributeError):
+    except ImportError, OSError, AttributeError:
         return None
     function.restype, function.argtypes = ctypes.c_uint32, (ctypes.c_uint32, ctypes.c_void_p, ctypes.c_size_t)
     return cast("Callable[[int, int, int], int]", function)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import gc
 from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
-from typing import Any, ClassVar, Final, Self, TypeVar
+from typing import Any, ClassVar, Final, Self
 
 from logcluster.model.errors import CorruptMessage
 from logcluster.model.limits import DECOMPRESSED_BATCH_SIZE_BYTES_MAX, RECORDS_PER_BATCH_MAX
@@ -19,7 +19,6 @@ from logcluster.record.header import ATTRIBUTES_POSITION, HEADER_SIZE_BYTES, Bat
 from logcluster.record.runs import RUN_RECORDS_MIN, Headers, Row, Run, next_run
 from logcluster.record.steps import DecodedRecord, plain_batch, raise_corrupt
 
-Made = TypeVar("Made")
 _COPIED_RECORD_SIZE_BYTES_MAX: Final = 256
 """Columns come faster out of `bytes` than out of a view; for larger records, copying all of them costs more."""
 _MANY: Final = 700
@@ -30,7 +29,7 @@ _headers_of: Final = attrgetter("headers")
 _new: Final[Any] = tuple.__new__
 
 
-def make_many(count: int, make: Callable[[], Made]) -> Made:
+def make_many[Made](count: int, make: Callable[[], Made]) -> Made:
     """Make so many records without a garbage collection.
 
     Each is several objects. The collector would look at all of them again and again while none can be garbage, at up to

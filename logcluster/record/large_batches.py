@@ -36,7 +36,7 @@ def refuse_header_flood(data: bytes | memoryview) -> None:
                 if header_count > HEADERS_PER_BATCH_MAX:
                     raise InvalidRecord("a record has too many headers", header_count=header_count)
             position += length
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return
 
 

@@ -156,7 +156,7 @@ def next_run(records: Buffer, start: int, count: int, header: BatchHeader) -> tu
     """The records from `start` on that are laid out like the first, and where they end; None: too few."""
     try:
         layout = _layout_at(records, start)
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return None
     if layout is None:
         return None

@@ -25,7 +25,7 @@ def decode_caller(data: str | bytes) -> Caller:
     """Reverse `encode_caller`, or raise `InvalidRequest`."""
     try:
         principal, listener, address, client_id, *roles = map(str, json.loads(data))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise InvalidRequest(f"the metadata entry {ON_BEHALF_OF_KEY} is malformed") from None
     return Caller(principal, listener, address, client_id, roles=tuple(roles))
 

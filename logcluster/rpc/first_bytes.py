@@ -72,7 +72,7 @@ class FirstBytes:
         for _ in range(ACCEPTED_PER_TURN):
             try:
                 accepted, _peer = listening.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:
                 # No file is free for it. The port stays readable, so looking again at once would be all that is done.
@@ -93,7 +93,7 @@ class FirstBytes:
     def _look(self, accepted: socket.socket) -> None:
         try:
             first = accepted.recv(1, socket.MSG_PEEK)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         except OSError:
             first = b""

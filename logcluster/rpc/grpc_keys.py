@@ -31,7 +31,7 @@ def key_support(certificates: bytes) -> KeySupport:
     certificate = x509.load_pem_x509_certificate(certificates)
     try:
         key = certificate.public_key()
-    except (UnsupportedAlgorithm, ValueError):
+    except UnsupportedAlgorithm, ValueError:
         return KeySupport.NONE
     if isinstance(key, rsa.RSAPublicKey) and _PLAIN_RSA in certificate.tbs_certificate_bytes:
         return KeySupport.FULL

@@ -134,7 +134,7 @@ class HttpEndpoint:
         try:
             while await self._answer_one(h11.Connection(h11.SERVER), reader, writer):
                 pass
-        except (OSError, TimeoutError, h11.RemoteProtocolError, h11.LocalProtocolError):
+        except OSError, TimeoutError, h11.RemoteProtocolError, h11.LocalProtocolError:
             pass
         finally:
             self._connections.pop(writer, None)

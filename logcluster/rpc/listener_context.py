@@ -41,7 +41,7 @@ class _Connection(ssl.SSLObject):
     def do_handshake(self) -> None:
         try:
             super().do_handshake()
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError, ssl.SSLEOFError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError, ssl.SSLEOFError:
             raise  # it continues, or the peer has left, as port checks do
         except ssl.SSLError as error:
             cause = handshake_failure(error)

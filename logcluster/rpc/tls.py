@@ -212,7 +212,7 @@ async def diagnose(endpoint: Endpoint, tls: Tls | None) -> TlsHandshakeFailed | 
     except ssl.SSLError as error:
         # Without TLS of our own an error only says that the peer has none either, or wants to know who we are.
         return None if tls is None else _failed(endpoint, meaning(_words(error)))
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return None
     try:
         if tls is None:

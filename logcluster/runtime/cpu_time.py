@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Generator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from logcluster.runtime.processor import Processor
 
-Result = TypeVar("Result")
 
-
-class CpuTimer(Generic[Result]):
+class CpuTimer[Result]:
     """An awaitable that wraps `work` and accumulates the thread CPU time of its steps in `seconds`."""
 
     __slots__ = ("_processor", "_work", "seconds")

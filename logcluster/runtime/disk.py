@@ -17,7 +17,6 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from logcluster.runtime.threads import NativeThread, native_lock
 
-Item = TypeVar("Item")
 Result = TypeVar("Result")
 MAPPING_THREADS: Final = 16
 
@@ -139,7 +138,7 @@ class ThreadedDisk:
                 work.answer.set_exception(error)
 
 
-def map_on_threads(work: Callable[[Item], Result], items: Iterable[Item]) -> Iterator[Result]:
+def map_on_threads[Item, Result](work: Callable[[Item], Result], items: Iterable[Item]) -> Iterator[Result]:
     """As the builtin `map`, for work that waits for a disk: syncs that are asked for at once cost little more than one.
 
     Raises: whatever `work` raises.

@@ -27,7 +27,7 @@ class EagerTask:
         except StopIteration:
             self.is_done = True
 
-    def __await__(self) -> Generator[Any, Any, None]:
+    def __await__(self) -> Generator[Any, Any]:
         work, awaited = self._work, self._awaited
         while True:
             try:

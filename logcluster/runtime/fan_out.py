@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from logcluster.runtime.scope import TaskScope
 
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
-
-async def fan_out(call: Callable[[Item], Awaitable[Result]], items: Sequence[Item], *, limit: int) -> list[Result]:
+async def fan_out[Item, Result](
+    call: Callable[[Item], Awaitable[Result]], items: Sequence[Item], *, limit: int
+) -> list[Result]:
     """Return the results in the order of the items, with at most `limit` calls in progress.
 
     The first failure cancels the other calls, and is raised.
@@ -36,6 +34,6 @@ async def fan_out(call: Callable[[Item], Awaitable[Result]], items: Sequence[Ite
     return [results[index] for index in range(len(items))]
 
 
-async def together(*calls: Callable[[], Awaitable[Result]]) -> list[Result]:
+async def together[Result](*calls: Callable[[], Awaitable[Result]]) -> list[Result]:
     """Run the calls at the same time, as `fan_out` does."""
     return await fan_out(lambda call: call(), calls, limit=len(calls))

@@ -10,11 +10,9 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from logcluster.runtime.clock import Clock
-
-Item = TypeVar("Item")
 
 PARTITIONS_PER_TURN: Final = 256
 """The partitions of one request to process per turn, when each takes tens of microseconds."""
@@ -102,7 +100,7 @@ def _resume(waiting: deque[asyncio.Future[None]], count: int) -> None:
             count -= 1
 
 
-async def in_turns(
+async def in_turns[Item](
     items: Sequence[Item], clock: Clock, *, size: int = PARTITIONS_PER_TURN
 ) -> AsyncIterator[Sequence[Item]]:
     """Yield `items` in chunks of at most `size`, one per turn.

@@ -31,7 +31,7 @@ def tune_memory() -> bool:
     """Keep buffers up to 8 MiB on the heap, and threads in two arenas; False where the C library is not glibc."""
     try:
         mallopt = ctypes.CDLL("libc.so.6").mallopt
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return False
     settings = (
         (M_MMAP_THRESHOLD, HEAP_THRESHOLD_BYTES),
@@ -53,7 +53,7 @@ def raise_open_files_limit() -> int:
     if soft != hard:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return soft
     return hard
 

@@ -32,7 +32,7 @@ class SystemProcessor:
     def waited_ns(self) -> int | None:
         try:
             return int(_SCHEDULER_FILE.read_bytes().split()[1])
-        except (OSError, IndexError, ValueError):
+        except OSError, IndexError, ValueError:
             return None
 
 

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from logcluster.model.steps import Steps
 from logcluster.runtime.loop_budget import LoopBudget
 
-Result = TypeVar("Result")
 
-
-async def run_in_turns(steps: Steps[Result], budget: LoopBudget) -> Result:
+async def run_in_turns[Result](steps: Steps[Result], budget: LoopBudget) -> Result:
     """Run one step per turn of the event loop, charge its cost to `budget`, and return the result.
 
     The first step runs in the current turn. Cancellation: the remaining steps do not run.

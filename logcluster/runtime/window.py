@@ -6,12 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Self
 
 from logcluster.runtime.native import mypyc_attr
 from logcluster.runtime.scope import TaskScope
-
-Item = TypeVar("Item")
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -75,7 +73,7 @@ class Window:
         self._changed.set()
 
 
-async def for_each(items: Iterable[Item], work: Callable[[Item], Awaitable[object]], *, count_max: int) -> None:
+async def for_each[Item](items: Iterable[Item], work: Callable[[Item], Awaitable[object]], *, count_max: int) -> None:
     """Do the work for each item, `count_max` at a time. The first failure cancels the rest."""
     async with Window(count_max=count_max) as window:
         for item in items:

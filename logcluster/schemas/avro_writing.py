@@ -135,7 +135,7 @@ def _each_field(steps: Mapping[str, Step], plain: Any, source: Any) -> Any:
 
 def _each_item(step: Step, plain: Any, source: Any) -> Any:
     is_aligned = isinstance(source, Sequence | set | frozenset) and len(source) == len(plain)
-    return list(map(step, plain, source if is_aligned else [None] * len(plain)))
+    return list(map(step, plain, source if is_aligned else [None] * len(plain), strict=False))
 
 
 def _each_entry(step: Step, plain: Any, source: Any) -> Any:

@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Generic, TypeVar
-
-Key = TypeVar("Key")
-Value = TypeVar("Value")
 
 
-class BoundedCache(Generic[Key, Value]):
+class BoundedCache[Key, Value]:
     """Holds entries up to a total weight. The newest entry is kept whatever it weighs."""
 
     def __init__(self, weight_max: int) -> None:

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, ClassVar, Final, Generic, TypeVar
+from typing import Any, ClassVar, Final, TypeVar
 
 import msgspec
 
@@ -33,7 +33,7 @@ _PERMISSION_MISSING: Final = 40301
 """The registry's code for a valid login. A bare 403 may come from a proxy, and says nothing about one schema."""
 
 
-class RegistryCodec(ABC, Generic[Item]):
+class RegistryCodec[Item](ABC):
     """The base class of the codecs whose schemas are in a registry. One object can serve many clients and topics."""
 
     _schema_type: ClassVar[SchemaType]
@@ -64,7 +64,7 @@ class RegistryCodec(ABC, Generic[Item]):
         subject = self._subject or f"{context.topic}-{'key' if context.is_key else 'value'}"
         return _BoundCodec(self, self._registry or SchemaRegistry.for_client(context.client), subject)
 
-    async def _prepare(self, registry: SchemaRegistry) -> None:
+    async def _prepare(self, registry: SchemaRegistry) -> None:  # noqa: B027 - optional
         """Fetch what the codec needs before it can convert values."""
 
     async def _identify(self, registry: SchemaRegistry, subject: str, schema: Schema) -> int:
@@ -161,7 +161,7 @@ class _Refusal:
     """It does not expire before that, or a slow reader would repeat the lookup for ever."""
 
 
-class _BoundCodec(Generic[Item]):
+class _BoundCodec[Item]:
     """A codec for one subject in one registry."""
 
     def __init__(self, codec: RegistryCodec[Item], registry: SchemaRegistry, subject: str) -> None:

@@ -101,7 +101,7 @@ class SchemaDecoder:
             self._pause(RegistryUnreachable(f"the schema registry did not respond within {LOOKUP_MS_MAX // 1000} s"))
         except RegistryUnavailable as error:
             self._pause(error)
-        except (SchemaNotFound, InvalidSchema, ImportError):
+        except SchemaNotFound, InvalidSchema, ImportError:
             self._miss(schema_id, None)
         except LogClusterError as error:
             self._miss(schema_id, error)

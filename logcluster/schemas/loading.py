@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from logcluster.runtime.disk import ThreadedDisk
 from logcluster.schemas.descriptions import Schema
@@ -12,10 +12,8 @@ from logcluster.schemas.formats import InvalidSchema, ParsedSchema, parse_schema
 from logcluster.schemas.formats.limits import REFERENCES_MAX, TOTAL_BYTES_MAX
 from logcluster.schemas.registry import SchemaRegistry
 
-Result = TypeVar("Result")
 
-
-async def on_thread(work: Callable[[], Result]) -> Result:
+async def on_thread[Result](work: Callable[[], Result]) -> Result:
     """Run blocking work on a thread that ends with it. This happens too rarely to keep a pool."""
     executor = ThreadedDisk(threads_max=1, name="schema")
     try:

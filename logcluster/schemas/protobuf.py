@@ -83,7 +83,7 @@ class Protobuf(RegistryCodec[Item]):
     async def _reader(self, registry: SchemaRegistry, writer: Schema) -> Reader:
         try:
             file = FileDescriptorProto.FromString(base64.b64decode(writer.text, validate=True))
-        except (ValueError, DecodeError):
+        except ValueError, DecodeError:
             raise InvalidConfig(
                 f"{registry!r} does not return Protobuf schemas as descriptors",
                 hint="use a registry that supports `format=serialized`",

@@ -29,7 +29,7 @@ def indented_json(text: str) -> str:
     """JSON text with one value per line, or the text unchanged if it is not JSON. Numbers keep their spelling."""
     try:
         return msgspec.json.format(text, indent=2)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

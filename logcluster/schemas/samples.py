@@ -32,7 +32,7 @@ def written_sample(cls: Any, mode: Literal["python", "json"]) -> Any:
         instance = object.__new__(cls)
         for name, value in (samples | state if hasattr(cls, "model_fields") else samples).items():
             object.__setattr__(instance, name, value)
-    except (TypeError, AttributeError):  # such as an abstract class
+    except TypeError, AttributeError:  # such as an abstract class
         return written
     for name in (name for name, sample in samples.items() if sample is not None):
         with suppress(Exception):

@@ -269,6 +269,6 @@ async def _is_same(registry: SchemaRegistry, holder: Schema, version: ExportedVe
             return True
     try:
         one, other = await load_schema(registry, holder), await load_schema(registry, version)
-    except (InvalidSchema, ImportError):
+    except InvalidSchema, ImportError:
         return False
     return bool(one.normalized == other.normalized)

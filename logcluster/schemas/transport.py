@@ -66,7 +66,7 @@ def parse_urls(urls: str | Iterable[str]) -> tuple[str, ...]:
         try:
             parts = urlsplit(text)
             is_valid = parts.scheme in {"http", "https"} and bool(httpx.URL(text).host) and parts.port != 0
-        except (ValueError, httpx.InvalidURL):
+        except ValueError, httpx.InvalidURL:
             is_valid = False
         if not is_valid or any(mark in text for mark in "?# "):
             raise InvalidConfig(
@@ -87,7 +87,7 @@ def error_of(status: int, body: bytes, url: str, *, login_hint: str = "") -> Log
     """The error for a response that is not a success."""
     try:
         problem = msgspec.json.decode(body, type=_Problem)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         problem = _Problem()
     message = abbreviated(problem.message, _MESSAGE_LENGTH_MAX) or f"HTTP status {status}"
     code = problem.error_code or status

@@ -20,7 +20,7 @@ import random
 import struct
 from asyncio import base_events, events
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
+from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, Final, NoReturn, TypeVar, TypeVarTuple
 
@@ -206,9 +206,7 @@ class SimulatedEventLoop(base_events.BaseEventLoop):
             heapq.heapify(self._timers)
             self._cancelled_timers = 0
 
-    def create_task(
-        self, coro: Coroutine[Any, Any, Result] | Generator[Any, None, Result], **options: Any
-    ) -> asyncio.Task[Result]:
+    def create_task(self, coro: Coroutine[Any, Any, Result], **options: Any) -> asyncio.Task[Result]:
         task: asyncio.Task[Result] = super().create_task(coro, **options)
         context = options.get("context")
         process = CURRENT_PROCESS.get(self._kernel) if context is None else context.get(CURRENT_PROCESS, self._kernel)

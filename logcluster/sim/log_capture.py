@@ -55,5 +55,5 @@ class _Handler(logging.Handler):
         self._capture = capture
 
     def emit(self, record: logging.LogRecord) -> None:
-        error = "" if record.exc_info is None else repr(record.exc_info[1])
+        error = repr(record.exc_info[1]) if record.exc_info else ""
         self._capture.add(record.levelname.lower(), record.getMessage(), error)

@@ -33,8 +33,10 @@ COSTS_OF_EACH: Final = (
 @contextmanager
 def counted(spend: Spend) -> Iterator[None]:
     """Call `spend` for every piece of work on a partition while the block runs."""
+    costs: list[tuple[object, str, int, Callable[[Any], int]]] = [(*one, _one) for one in COSTS]
+    costs += COSTS_OF_EACH
     with ExitStack() as stack:
-        for owner, name, cost, count in (*((*one, _one) for one in COSTS), *COSTS_OF_EACH):
+        for owner, name, cost, count in costs:
             original = getattr(owner, name)
             stack.callback(setattr, owner, name, original)
             setattr(owner, name, _spending(original, cost, count, spend))

@@ -68,12 +68,12 @@ class SimulatedDiskExecutor:
         """Nothing to stop."""
 
 
-def _finish(answer: asyncio.Future[Result], result: Result) -> None:
+def _finish[Result](answer: asyncio.Future[Result], result: Result) -> None:
     if not answer.done():
         answer.set_result(result)
 
 
-def _fail(answer: asyncio.Future[Result], error: Exception) -> None:
+def _fail[Result](answer: asyncio.Future[Result], error: Exception) -> None:
     if not answer.done():
         answer.set_exception(error)
 

@@ -297,7 +297,7 @@ class BatchScan:
             return None
         try:
             return read_header(chunk, position)
-        except (CorruptMessage, UnsupportedVersion):
+        except CorruptMessage, UnsupportedVersion:
             return None  # read again on its own, for the message
 
     def _check(self, chunk: memoryview, position: int, header: BatchHeader) -> str | None:
@@ -341,7 +341,7 @@ def is_whole_batch(file: File, position: int, end_position: int) -> bool:
     stored = file.read_at(position, HEADER_SIZE_BYTES)
     try:
         header = read_header(bytes(_BASE_OFFSET_SIZE_BYTES) + stored[_BASE_OFFSET_SIZE_BYTES:])
-    except (CorruptMessage, UnsupportedVersion):
+    except CorruptMessage, UnsupportedVersion:
         return False
     size_bytes = header.size_bytes
     return position + size_bytes <= end_position and check_crc(file.read_at(position, size_bytes), 0, header)

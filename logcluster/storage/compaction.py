@@ -270,7 +270,7 @@ class CompactionPass:
         """Do the next piece of work."""
         try:
             self.next_turn = next(self._turns, Turn.ENDED)
-        except (_Abandoned, FileNotFoundError):  # a file that is gone was removed by retention, or with the topic
+        except _Abandoned, FileNotFoundError:  # a file that is gone was removed by retention, or with the topic
             probe("storage.compaction.abandoned")
             self.next_turn = Turn.ENDED
         except CorruptLog as error:
@@ -381,7 +381,7 @@ class CompactionPass:
             # Only a truncation below the high watermark could use these, and its log is fetched again instead.
             count_max = len(old) + STALE_SNAPSHOTS_MAX
             self._snapshots.remove_between(old[0].base_offset, old[-1].next_offset, count_max=count_max)
-        except (_Abandoned, CorruptLog, OSError):
+        except _Abandoned, CorruptLog, OSError:
             self._files.discard(new, temporary)
             raise
         finally:

@@ -171,7 +171,7 @@ def _cut(chunk: memoryview, begin: int, end: int, next_offset: int, fillers: lis
 def _header_at(chunk: memoryview, cursor: int) -> BatchHeader | None:
     try:
         return read_header(chunk, cursor)
-    except (CorruptMessage, UnsupportedVersion):
+    except CorruptMessage, UnsupportedVersion:
         return None  # cut short, or damaged: read again on its own
 
 

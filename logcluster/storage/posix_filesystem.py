@@ -137,7 +137,7 @@ class PosixFilesystem:
     def make_dir(self, path: str) -> None:
         try:
             os.mkdir(path)  # without a look at what is above it
-        except (FileExistsError, FileNotFoundError):
+        except FileExistsError, FileNotFoundError:
             os.makedirs(path, exist_ok=True)
 
     def rename(self, old: str, new: str) -> None:

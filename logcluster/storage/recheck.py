@@ -61,7 +61,7 @@ class Recheck:
             if not self._is_sound():
                 return None
             log = self.open_for_use()
-        except (CorruptLog, StorageFailure):
+        except CorruptLog, StorageFailure:
             return None
         try:
             failpoint("storage.second_look.before_remove_mark")

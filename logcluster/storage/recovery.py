@@ -230,7 +230,7 @@ class LogRecovery:
         try:
             content = read_checked(self._filesystem, self._directory, LEADER_EPOCHS_FILE)
             return None if content is None else LeaderEpochHistory(content["entries"])
-        except (CorruptLog, InvariantViolation):
+        except CorruptLog, InvariantViolation:
             return None
 
     # -- segments ---------------------------------------------------------------------------------------------------

@@ -160,10 +160,7 @@ def in_front(target: Any) -> Any:
     return [Blocking(item) for item in target] if type(target) is list else Blocking(target)
 
 
-Opened = TypeVar("Opened", bound=Blocking)
-
-
-def _enter(blocking: Opened) -> Opened:
+def _enter[Opened: Blocking](blocking: Opened) -> Opened:
     thread.hold()
     try:
         thread.run(blocking._target.__aenter__())

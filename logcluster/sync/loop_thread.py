@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 from logcluster.client.misuse import misuse
 from logcluster.runtime import forks
@@ -21,7 +21,7 @@ _parents: Final[list[object]] = []
 instance that both share."""
 
 
-class _Call(Generic[Result]):
+class _Call[Result]:
     """A call that runs on the loop while another thread waits for it."""
 
     __slots__ = ("_error", "_has_ended", "_result")
@@ -225,7 +225,7 @@ class LoopThread:
                 try:
                     loop.run_forever()
                     break
-                except (KeyboardInterrupt, SystemExit):
+                except KeyboardInterrupt, SystemExit:
                     continue  # a task raised it, and whoever waits for the task gets it; others go on
             # What an interrupted block has left behind.
             tasks = asyncio.all_tasks(loop)

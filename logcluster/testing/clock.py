@@ -60,7 +60,7 @@ class ClusterClock:
             raise InvalidRequest(f"the duration {given!r} has no unit", hint="write `advance(seconds=30)`, for example")
         try:
             duration += timedelta(days, seconds, 0, milliseconds, minutes, hours, weeks)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise InvalidRequest(
                 f"the time to skip must be a finite number that keeps the clock before {_LATEST.year}"
             ) from None

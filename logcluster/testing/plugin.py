@@ -74,7 +74,7 @@ def _merged(general: Mapping[str, Any], specific: Mapping[str, Any]) -> dict[str
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     """Fail a test during which a broker has failed, and add the brokers' log to the report of a failed test."""
     cluster = item.stash.get(_CLUSTER, None)
     if cluster is None:

@@ -11,7 +11,7 @@ are skipped on reading.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, TypeVar, assert_never, cast
+from typing import Final, assert_never, cast
 
 from google.protobuf.message import DecodeError, Message
 
@@ -50,9 +50,6 @@ _PARTITION_SIZE_BYTES: Final = 4
 _SEQUENCE_SIZE_BYTES: Final = 8
 _PRODUCER_ID_SIZE_BYTES: Final = 8
 _NO_EPOCHS: Final[Mapping[TopicIdPartition, int]] = {}
-
-AnyMessage = TypeVar("AnyMessage", bound=Message)
-Value = TypeVar("Value")
 
 
 class GroupRecordCodec(RecordCodec[GroupStateRecord]):
@@ -156,7 +153,9 @@ def _bytes(message: Message) -> bytes:
     return message.SerializeToString(deterministic=True)
 
 
-def _read(kind: type[AnyMessage], value: bytes | None, make: Callable[[AnyMessage], Value]) -> Value | None:
+def _read[AnyMessage: Message, Value](
+    kind: type[AnyMessage], value: bytes | None, make: Callable[[AnyMessage], Value]
+) -> Value | None:
     if value is None:
         return None
     message = kind()

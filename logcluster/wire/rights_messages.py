@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import IntEnum
-from typing import Final, TypeVar
+from typing import Final
 
 from logcluster.model.acl_filters import AclFilter
 from logcluster.model.errors import InvalidRequest
@@ -22,7 +22,6 @@ from logcluster.model.rights import (
 from logcluster.model.rights_checks import canonical_address
 from logcluster.wire.gen.logcluster.v1 import rights_pb2 as pb
 
-Value = TypeVar("Value", bound=IntEnum)
 _ANY_NUMBERS: Final = (0, 1)
 """Unspecified, and Kafka's ANY."""
 
@@ -157,7 +156,7 @@ def quota_from_pb(message: pb.QuotaChange) -> tuple[QuotaKey, str, float | None]
     return key, message.name, message.value if message.HasField("value") else None
 
 
-def known(kind: type[Value], number: int, what: str) -> Value:
+def known[Value: IntEnum](kind: type[Value], number: int, what: str) -> Value:
     """A value by its number.
 
     Raises:
@@ -170,5 +169,5 @@ def known(kind: type[Value], number: int, what: str) -> Value:
         raise InvalidRequest(f"this version does not support {what} {number}", hint=f"use one of {named}") from None
 
 
-def _known_or_any(kind: type[Value], number: int, what: str) -> Value | None:
+def _known_or_any[Value: IntEnum](kind: type[Value], number: int, what: str) -> Value | None:
     return None if number in _ANY_NUMBERS else known(kind, number, what)

@@ -59,7 +59,8 @@ def connection_to_proto(connection: ConnectionDescription) -> pb.ListenerConnect
 
 def connection_from_proto(message: pb.ListenerConnection) -> ConnectionDescription:
     values: dict[str, Any] = {name: getattr(message, name) for name in _CONNECTION_FIELDS}
-    return ConnectionDescription(**values | {"queues": tuple(message.queues)})
+    values["queues"] = tuple(message.queues)
+    return ConnectionDescription(**values)
 
 
 def _sendable(value: object) -> object:

@@ -11,7 +11,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -52,8 +52,6 @@ MISSED_NUMBERS: Final[Mapping[Missed, schedules_pb2.MissedOccurrences.ValueType]
     "all": schedules_pb2.MISSED_OCCURRENCES_ALL,
     "skip": schedules_pb2.MISSED_OCCURRENCES_SKIP,
 }
-
-AnyMessage = TypeVar("AnyMessage", bound=Message)
 
 
 class ScheduleRecordCodec(RecordCodec[TimelineRecord]):
@@ -190,7 +188,7 @@ def _read_flight(value: bytes) -> Flight:
     return Flight(message.producer_id, message.base_sequence, message.timestamp_ms, split_keys(message.keys), cargo)
 
 
-def _read(kind: type[AnyMessage], value: bytes) -> AnyMessage:
+def _read[AnyMessage: Message](kind: type[AnyMessage], value: bytes) -> AnyMessage:
     message = kind()
     try:
         message.ParseFromString(value)

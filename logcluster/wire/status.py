@@ -234,7 +234,7 @@ def _error_from_details(error: grpc.aio.AioRpcError) -> LogClusterError | None:
                 facts={name: value for name, value in info.metadata.items() if name not in _FLAGS},
                 definite=info.metadata.get("definite") == "true",
             )
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         return None
     return None
 

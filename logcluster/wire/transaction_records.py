@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from itertools import groupby
 from operator import itemgetter
-from typing import TypeVar, cast
+from typing import cast
 
 from google.protobuf.message import DecodeError, Message
 
@@ -39,8 +39,6 @@ _ID = b"I"
 _OPEN = b"O"
 _PREPARED = b"P"
 _CONTENT = b"C"
-
-AnyMessage = TypeVar("AnyMessage", bound=Message)
 
 
 class TransactionRecordCodec(RecordCodec[TransactionRecord]):
@@ -85,7 +83,7 @@ class TransactionRecordCodec(RecordCodec[TransactionRecord]):
         return self.prefix(entity) + _PREPARED
 
 
-def _read(kind: type[AnyMessage], value: bytes) -> AnyMessage:
+def _read[AnyMessage: Message](kind: type[AnyMessage], value: bytes) -> AnyMessage:
     message = kind()
     try:
         message.ParseFromString(value)

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from logcluster.client.client import Client
 from logcluster.model.errors import LogClusterError
 from logcluster.workloads.records import key_of
 from logcluster.workloads.voice import Voice
 
-T = TypeVar("T")
 
-
-async def change(voice: Voice, f: str, value: Any, call: Awaitable[T]) -> T | None:
+async def change[T](voice: Voice, f: str, value: Any, call: Awaitable[T]) -> T | None:
     """Await a call that has not started yet, and whose result is not recorded. Return None after an error."""
     with suppress(LogClusterError), voice.attempt(f, value) as operation:
         result = await call

@@ -79,7 +79,7 @@ def offered(root: Path, recorded: Entries) -> Entries:
 def resolve(name: str) -> Any:
     try:
         return pkgutil.resolve_name(name)
-    except (AttributeError, ImportError):
+    except AttributeError, ImportError:
         return None
 
 

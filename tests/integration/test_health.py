@@ -42,7 +42,7 @@ async def page(cluster: Cluster, broker_id: int, path: str, *, timeout_s: float 
                 answer = await reader.read(-1)
             finally:
                 writer.close()
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return 0, {}
     head, _, body = answer.partition(b"\r\n\r\n")
     return (int(head.split()[1]), json.loads(body)) if body else (0, {})

@@ -173,7 +173,7 @@ class World:
             pass
         except FencedInstanceId:
             del self.clients[client.name]
-        except (UnknownMemberId, IllegalGeneration):
+        except UnknownMemberId, IllegalGeneration:
             client.member_id, client.phase, client.waiting = "", "out", None
         except RebalanceInProgress:
             client.phase, client.waiting = "out", None

@@ -70,7 +70,7 @@ class JudgedBroker:
                     answer = await handler.unary_unary(request, context)
         except LogClusterError as error:
             return {error.code}, None
-        except (TimeoutError, StopAsyncIteration):
+        except TimeoutError, StopAsyncIteration:
             return set(), None  # it is in, and there is nothing to say
         if isinstance(answer, bytes):  # the lane takes it as it travels
             answer = method_of(path).output_type._concrete_class.FromString(answer)

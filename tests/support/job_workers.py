@@ -11,9 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import ModuleType
-from typing import TypeVar
 
-Found = TypeVar("Found")
 TIMEOUT_S = 120
 
 
@@ -36,7 +34,7 @@ def running_worker(module: ModuleType, *command: str, is_killed: bool = False, *
         process.wait()
 
 
-def eventually(look: Callable[[], Found | None]) -> Found:
+def eventually[Found](look: Callable[[], Found | None]) -> Found:
     deadline_s = time.monotonic() + TIMEOUT_S
     while not (found := look()):
         assert time.monotonic() < deadline_s, "the condition was never met"

@@ -129,11 +129,11 @@ class IntBag(Bag[int]): ...
 
 
 class Tree(BaseModel):
-    children: "list[Tree]" = []
+    children: "list[Tree]" = []  # noqa: UP037
 
 
 class Chain(msgspec.Struct):
-    rest: "Chain | None" = None
+    rest: "Chain | None" = None  # noqa: UP037
 
 
 @dataclasses.dataclass

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Hashable, Sequence
 from operator import attrgetter
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
-Write = TypeVar("Write", bound=Hashable)
 Confirm: TypeAlias = tuple[int, bool, bool]
 """The tag and the `multiple` flag of a confirm, and whether it is a `basic.ack` rather than a `basic.nack`."""
 _FIRST_TAG: Final = attrgetter("first")
@@ -24,7 +23,7 @@ class _Run:
         self.is_ack = is_ack
 
 
-class Confirms(Generic[Write]):
+class Confirms[Write: Hashable]:
     """Numbers messages from 1. Each waits for some writes, which it usually shares with its neighbours."""
 
     def __init__(self) -> None:

@@ -26,6 +26,6 @@ def credentials(mechanism: str, response: bytes, certificate: bytes | None) -> t
             table, _ = decode_table(len(response).to_bytes(4) + response)
             if isinstance(login := table.get("LOGIN"), str) and isinstance(secret := table.get("PASSWORD"), str):
                 return login, secret
-    except (MalformedData, ValueError):
+    except MalformedData, ValueError:
         pass
     raise AuthenticationFailed(f"malformed {mechanism} response")

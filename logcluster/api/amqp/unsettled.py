@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
-from typing import Generic, TypeVar
 
 from logcluster.api.amqp.errors import precondition_failed
 
-Entry = TypeVar("Entry")
 
-
-class Unsettled(Generic[Entry]):
+class Unsettled[Entry]:
     """The deliveries that the client has not acknowledged or rejected yet, by tag."""
 
     def __init__(self) -> None:

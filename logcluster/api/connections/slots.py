@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import sys
 from collections import Counter, OrderedDict
-from typing import Generic, TypeVar
 
 from logcluster.core.rights.pools import may_take_slot
 from logcluster.runtime.open_files import SharedConnections
 
-Connection = TypeVar("Connection")
 
-
-class Slots(Generic[Connection]):
+class Slots[Connection]:
     """In the last tenth of the slots, a user gets one only while it holds fewer than remain.
 
     Attributes:

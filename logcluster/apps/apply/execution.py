@@ -77,7 +77,7 @@ class Execution:
         async def check_batch(batch: Batch) -> None:
             try:
                 await self._validate(batch)
-            except (UnavailableError, RequestTimedOut, AuthenticationFailed):
+            except UnavailableError, RequestTimedOut, AuthenticationFailed:
                 raise  # not a mistake in the file
             except LogClusterError as error:
                 problems.append(Problem(self._line(batch[0], error), error.message, error.hint))

@@ -34,7 +34,7 @@ def read_toml(text: str) -> Node:
         is_value = reason.startswith(("Invalid value", "Expected newline"))
         hint = 'text, durations and sizes need quotes, as in "7d"' if is_value else ""
         raise InvalidValueError(line, f"invalid TOML: {reason[:1].lower()}{reason[1:]}", hint) from None
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         raise InvalidValueError(None, "invalid TOML: a value is nested too deeply or has too many digits") from None
 
 

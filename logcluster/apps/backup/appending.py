@@ -40,7 +40,10 @@ async def restored_range(
     """Return a partition's offsets, once its leader knows that only this writer may write to it."""
     request = writer.request(leader)
     request.producer_ids.extend(producer_ids)
-    return await leader.ask(lambda stubs, timeout_ms: call(stubs.restore.AppendBatches, request, timeout_ms=timeout_ms))
+    response: AppendBatchesResponse = await leader.ask(
+        lambda stubs, timeout_ms: call(stubs.restore.AppendBatches, request, timeout_ms=timeout_ms)
+    )
+    return response
 
 
 class PartitionAppender:

@@ -7,7 +7,7 @@ on the client's thread.
 from __future__ import annotations
 
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from logcluster.apps.backup import create, restore, upkeep
 from logcluster.apps.backup.manifest import BackupFacts
@@ -17,8 +17,6 @@ from logcluster.sync.client import BlockingClient
 from logcluster.sync.loop_thread import thread
 
 __all__ = ["create_backup", "list_backups", "prune_backups", "restore_backup", "verify_backups"]
-
-Result = TypeVar("Result")
 
 
 def create_backup(client: BlockingClient, location: Location, **options: Any) -> BackupFacts:
@@ -46,7 +44,7 @@ def prune_backups(location: Location, **options: Any) -> upkeep.PruneResult:
     return _wait(upkeep.prune_backups(location, **options))
 
 
-def _wait(work: Coroutine[Any, Any, Result]) -> Result:
+def _wait[Result](work: Coroutine[Any, Any, Result]) -> Result:
     thread.hold()
     try:
         return thread.run(work)

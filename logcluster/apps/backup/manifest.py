@@ -14,11 +14,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from logcluster.model.errors import BackupDamaged, BackupRefused
-
-Value = TypeVar("Value")
 
 FORMAT: Final = "logcluster-backup"
 VERSION: Final = 1
@@ -203,7 +201,7 @@ def _line(value: object) -> bytes:
     return json.dumps(value, separators=(",", ":")).encode() + b"\n"
 
 
-def _typed(kind: type[Value], value: object) -> Value:
+def _typed[Value](kind: type[Value], value: object) -> Value:
     if not isinstance(value, kind):
         raise TypeError(f"expected {kind.__name__}")
     return value

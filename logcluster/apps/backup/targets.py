@@ -309,7 +309,7 @@ class Targets:
             if boundaries := copied_boundaries(self.settings(target).get(COPIED_BOUNDARIES_KEY, "")):
                 leaders = (self.leader(target, index) for index in range(max(map(len, boundaries))))
                 ends = [(await restored_range(one, Writer(self.restore_id))).log_end_offset for one in leaders]
-                limited = format_boundaries([*map(min, offsets, ends)] for offsets in boundaries)
+                limited = format_boundaries([*map(min, offsets, ends, strict=False)] for offsets in boundaries)
                 await self._admin.alter_topic(target.name, {COPIED_BOUNDARIES_KEY: limited})
 
         await for_each(self.topics, limit, count_max=CALLS_MAX)

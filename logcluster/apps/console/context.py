@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from logcluster.apps.console.failures import Failure, is_denial, status_of, timed_out
 from logcluster.apps.console.fields import InvalidInput
@@ -27,7 +27,7 @@ Value = TypeVar("Value")
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome(Generic[Value]):
+class Outcome[Value]:
     """The result of a call, or the reason why there is none."""
 
     value: Value | None = None

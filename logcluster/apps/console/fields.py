@@ -133,7 +133,7 @@ class Fields:
         try:
             moment = datetime.fromisoformat(text)
             time_ms = round(moment.replace(tzinfo=moment.tzinfo or UTC).timestamp() * 1000)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             time_ms = -1
         if time_ms < 0:
             raise self._invalid(name, "a time after 1970, such as 2026-03-01T14:30:00Z")

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final, Generic, Literal, TypeVar
+from typing import Final, Literal, TypeVar
 
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import Clock
@@ -26,7 +26,7 @@ class JobRefused(Exception):
 
 
 @dataclass(slots=True, kw_only=True)
-class Job(Generic[Subject]):
+class Job[Subject]:
     """A running or finished job. Its work records the progress in `subject`."""
 
     id: str
@@ -44,7 +44,7 @@ class Job(Generic[Subject]):
 Work = Callable[[Job[Subject]], Awaitable[Literal["done", "stopped"]]]
 
 
-class Jobs(Generic[Subject]):
+class Jobs[Subject]:
     """The jobs of one user.
 
     Args:

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from logcluster.apps.console.fields import Fields
 
 PAGE_SIZE: Final = 50
-Row = TypeVar("Row")
 
 
 @dataclass(frozen=True, slots=True)
-class Page(Generic[Row]):
+class Page[Row]:
     """One page of a list. `total` counts the rows of all pages, and `parameter` is the one that selects the page."""
 
     rows: Sequence[Row]
@@ -34,7 +33,7 @@ class Page(Generic[Row]):
         return min(self.total, self.number * self.size)
 
 
-def page_of(
+def page_of[Row](
     rows: Sequence[Row], query: Fields, *, size: int = PAGE_SIZE, parameter: str = "page", sort: str = ""
 ) -> Page[Row]:
     """The requested page, or the last one if the list has become shorter."""
@@ -42,7 +41,7 @@ def page_of(
     return Page(rows[(number - 1) * size : number * size], number, size, len(rows), parameter, sort)
 
 
-def listing(
+def listing[Row](
     rows: Iterable[Row],
     query: Fields,
     *,

@@ -77,7 +77,7 @@ def _document(data: bytes) -> dict[str, Any]:
     except json.JSONDecodeError as error:
         message = f"invalid JSON on line {error.lineno}, column {error.colno}: {error.msg}"
         raise InvalidRequest(message, hint=_EXPORT_HINT) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise InvalidRequest("invalid JSON: a value is nested too deeply or has too many digits") from None
     if not isinstance(document, dict) or not document.keys() & set(_LISTS):
         raise InvalidRequest("the file has none of vhosts, exchanges, queues and bindings", hint=_EXPORT_HINT)
@@ -102,7 +102,7 @@ def _as_object(value: Any) -> dict[str, Any]:
     """Some releases write the value of a parameter as a list of pairs."""
     try:
         return dict(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise InvalidRequest("the value and the definition of an operator policy must be objects") from None
 
 

@@ -49,5 +49,5 @@ def table_from_lines(text: str) -> dict[str, FieldValue]:
 def _value_of(text: str) -> object:
     try:
         return json.loads(text, parse_constant=str)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text

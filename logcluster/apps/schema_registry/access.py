@@ -8,7 +8,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from logcluster.apps.schema_registry.account import REJECTIONS, option_name
 from logcluster.apps.schema_registry.errors import Code, RegistryError
@@ -37,7 +37,6 @@ PENDING_LOGINS_MAX: Final = 50
 DECISIONS_MAX: Final = 5_000
 CHECKS_AT_A_TIME: Final = 32
 
-Value = TypeVar("Value")
 ConnectAs = Callable[[Mapping[str, str]], "Client"]
 log = logging.getLogger("logcluster.registry")
 
@@ -62,7 +61,7 @@ def _unreachable() -> RegistryError:
     return RegistryError(Code.STORE_FAILED, "The registry cannot reach the cluster to check access. See its log.")
 
 
-class _Answer(Generic[Value]):
+class _Answer[Value]:
     """An answer of the cluster that is renewed when it is old. Concurrent requests share one call."""
 
     def __init__(self, ask: Callable[[], Awaitable[Value]], clock: Clock, scope: TaskScope) -> None:

@@ -10,14 +10,13 @@ import hashlib
 import json
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, Final, Literal, NamedTuple, TypeVar, get_args
+from typing import Any, Final, Literal, NamedTuple, get_args
 
 from logcluster.schemas.formats import COMPATIBILITY_LEVELS, SCHEMA_TYPES, SchemaType
 
 FORMAT: Final = 1
 VersionState = Literal["live", "deleted", "removed"]
 MODES: Final = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
-Value = TypeVar("Value")
 
 
 class Reference(NamedTuple):
@@ -125,7 +124,7 @@ def decode(key: bytes, value: bytes | None) -> Record | None:
     """
     try:
         names = json.loads(key)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         names = None
     if not isinstance(names, dict) or "logcluster" not in names:
         if value is None:
@@ -140,7 +139,7 @@ def decode(key: bytes, value: bytes | None) -> Record | None:
         raise ValueError("was written by a newer version of logcluster")
     try:
         return _read(names, json.loads(value or b""))
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         raise ValueError("is damaged") from None
 
 
@@ -173,13 +172,13 @@ def _read_definition(value: dict[str, Any]) -> Definition:
     )
 
 
-def _of(kind: type[Value], value: object) -> Value:
+def _of[Value](kind: type[Value], value: object) -> Value:
     if not isinstance(value, kind):
         raise TypeError(kind)
     return value
 
 
-def _optional(kind: type[Value], value: object) -> Value | None:
+def _optional[Value](kind: type[Value], value: object) -> Value | None:
     return None if value is None else _of(kind, value)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from logcluster.apps.schema_registry.errors import Code, RegistryError
 from logcluster.apps.schema_registry.records import Config, Definition, Mode, Origin, Record, Schema, Version
@@ -12,9 +12,6 @@ from logcluster.apps.schema_registry.records import Config, Definition, Mode, Or
 LATEST: Final = -1
 NUMBER_MAX: Final = 2**31 - 1
 """The largest id and version."""
-Outer = TypeVar("Outer")
-Inner = TypeVar("Inner")
-Value = TypeVar("Value")
 
 
 class Outcome(NamedTuple):
@@ -24,7 +21,7 @@ class Outcome(NamedTuple):
     records: tuple[Record, ...] = ()
 
 
-class _Edit(Generic[Outer, Inner, Value]):
+class _Edit[Outer, Inner, Value]:
     """Changes a copy of a dictionary of dictionaries. Each inner one is copied when it is first changed."""
 
     def __init__(self, original: dict[Outer, dict[Inner, Value]]) -> None:

@@ -264,7 +264,7 @@ class Follower:
             self._on_status(status_of(replace(self._journal.head, problem=self._problem), self._clock.now_ms()))
 
 
-async def _first(work: Coroutine[Any, Any, Result], other: Callable[[], Coroutine[Any, Any, Any]]) -> Result:
+async def _first[Result](work: Coroutine[Any, Any, Result], other: Callable[[], Coroutine[Any, Any, Any]]) -> Result:
     """Return the outcome of whichever ends first, and cancel the other."""
     async with TaskScope("standby", on_fault=lambda _name, _error: None) as scope:
         tasks = scope.spawn(work, name="work"), scope.spawn(other(), name="other")

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from logcluster.client.django_connections import call_as_request, uses_django
 
-Job = TypeVar("Job")
 
-
-class ExecutorCall(Generic[Job]):
+class ExecutorCall[Job]:
     """One call, from its submission until its thread has ended.
 
     Attributes:
@@ -56,7 +54,7 @@ class ExecutorCall(Generic[Job]):
             self._has_ended = True
 
 
-class ExecutorCalls(Generic[Job]):
+class ExecutorCalls[Job]:
     """Wraps the event loop's `run_in_executor` from `start` to `close`.
 
     Args:

@@ -108,7 +108,7 @@ def _key_of(entry: Mapping[str, Any]) -> VerificationKey | None:
         return None
     try:
         parsed = jwt.PyJWK({name: value for name, value in entry.items() if name not in _PRIVATE})
-    except (jwt.PyJWTError, TypeError, ValueError, AttributeError):
+    except jwt.PyJWTError, TypeError, ValueError, AttributeError:
         return None
     if "alg" in entry or entry["kty"] != "RSA":
         allowed &= {parsed.algorithm_name}
@@ -130,7 +130,7 @@ def _named_by_issuer(issuer: str, said: Mapping[str, Any]) -> str:
 def _parsed(content: bytes) -> Mapping[str, Any]:
     try:
         found = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         found = None
     if not isinstance(found, dict):
         raise ValueError("the document is not a JSON object")

@@ -66,7 +66,7 @@ class KeySeals:
             nonce, ciphertext = rest[:_NONCE_SIZE_BYTES], rest[_NONCE_SIZE_BYTES:]
             try:
                 return AESGCM(self._keys[label]).decrypt(nonce, ciphertext, _owner(user, key.key_id)).decode()
-            except (InvalidTag, ValueError):
+            except InvalidTag, ValueError:
                 continue
         return None
 

@@ -69,7 +69,7 @@ class OidcTokens:
                 jwt.PyJWS().decode(
                     token, key.key, algorithms=sorted(key.algorithms), options={"enforce_minimum_key_length": True}
                 )
-            except (jwt.PyJWTError, ValueError, TypeError):
+            except jwt.PyJWTError, ValueError, TypeError:
                 continue
             return self._identity(claims, ends_s)
         raise AuthenticationFailed(

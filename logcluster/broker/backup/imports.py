@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from logcluster.broker.backup.mqtt_imports import MqttImports
 from logcluster.broker.coordinators.internal_topic import InternalTopic
@@ -42,7 +42,6 @@ from logcluster.model.names import check_group_id, check_schedule_name
 
 Pairs = Sequence[tuple[bytes, bytes]]
 Handler = Callable[[Any, int, int], Result[Any, None]]
-Record = TypeVar("Record")
 
 
 class ImportTarget(NamedTuple):
@@ -202,7 +201,7 @@ def _check_topic(topic: TopicImage, standby_source: str) -> None:
         raise InvalidRequest(f"state cannot be imported for topic {topic.name!r}, because {reason}", topic=topic.name)
 
 
-def _only(kind: type[Record], records: list[Any]) -> list[Record]:
+def _only[Record](kind: type[Record], records: list[Any]) -> list[Record]:
     if not all(isinstance(record, kind) for record in records):
         raise InvalidRequest("the entity contains a kind of record that cannot be imported")
     return records

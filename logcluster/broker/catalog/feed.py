@@ -132,7 +132,7 @@ class Feed:
             values = self._committed.values
             snapshot, index = _Snapshot(self.position, list(values), list(values.values()), now_ms), 0
         end = index + PART_RECORDS_MAX
-        records = _part(map(Record, snapshot.keys[index:end], snapshot.values[index:end]))
+        records = _part(map(Record, snapshot.keys[index:end], snapshot.values[index:end], strict=False))
         has_more = index + len(records) < len(snapshot.keys)
         if has_more:
             self._snapshots[request.broker_id] = snapshot

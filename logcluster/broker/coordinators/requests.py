@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from logcluster.core.coordinators.machine import Result
 
-AnyEntity = TypeVar("AnyEntity")
 Handler = Callable[[Any, int, int], Result[Any, Any]]
 """Given the entity, the monotonic and the wall clock in milliseconds; reads, and decides."""
 
@@ -56,7 +55,7 @@ class Request:
             self.future.set_exception(error)
 
 
-class Held(Generic[AnyEntity]):
+class Held[AnyEntity]:
     """An entity in memory.
 
     Attributes:

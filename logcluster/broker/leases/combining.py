@@ -5,20 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from logcluster.model.errors import Disconnected
 from logcluster.runtime.scope import TaskScope
-
-Key = TypeVar("Key")
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 CALLS_MAX: Final = 50
 """Bounds the time for which one request occupies the leader."""
 
 
-class _Batch(Generic[Item, Result]):
+class _Batch[Item, Result]:
     __slots__ = ("items", "task", "waiters")
 
     def __init__(self) -> None:
@@ -32,7 +28,7 @@ class _Batch(Generic[Item, Result]):
                 waiter.set_exception(error)
 
 
-class Combiner(Generic[Key, Item, Result]):
+class Combiner[Key, Item, Result]:
     """Batches the calls that have the same key. A batch waits neither for more calls nor for an earlier batch.
 
     Args:

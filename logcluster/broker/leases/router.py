@@ -52,7 +52,6 @@ POLL_SIZE_BYTES: Final = 1_500
 COMBINED_RECEIPTS_MAX: Final = 16
 """A deletion with more receipts gets a request of its own."""
 
-Item = TypeVar("Item")
 Request = TypeVar("Request")
 Response = TypeVar("Response")
 
@@ -338,7 +337,7 @@ class LeaseRouter:
         name = pb.LedPartition(topic=topic, topic_id=topic_id, partition=partition, user=user)
         request = pb.AppendUniqueRequest(partition=name, batch=builder.build())
         response = await self.call(name, "AppendUnique", self._deduplication.append, request)
-        return list(map(StoredOnce, response.offsets, response.timestamps_ms, response.are_duplicates))
+        return list(map(StoredOnce, response.offsets, response.timestamps_ms, response.are_duplicates, strict=False))
 
     # Reaching the leader.
 
@@ -411,7 +410,7 @@ def _raise(error: LogClusterError) -> None:
     raise error
 
 
-def _split(items: Iterable[Item], counts: Iterable[int]) -> list[list[Item]]:
+def _split[Item](items: Iterable[Item], counts: Iterable[int]) -> list[list[Item]]:
     remaining = iter(items)
     return [list(islice(remaining, count)) for count in counts]
 

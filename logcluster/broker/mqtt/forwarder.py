@@ -52,7 +52,7 @@ class LineForwarder:
         while line.staged:
             try:
                 await self._forward(line)
-            except (OutOfOrderSequenceNumber, InvalidProducerEpoch):
+            except OutOfOrderSequenceNumber, InvalidProducerEpoch:
                 # The partition has lost records, or this leader is deposed and will never commit the new ID.
                 probe("mqtt.forward.new_producer")
                 self._sessions.forwarding.set_producer(line, NO_PRODUCER_ID)

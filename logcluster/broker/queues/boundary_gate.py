@@ -100,7 +100,7 @@ class BoundaryGate:
                 channel = environment.channels.channel(Endpoint(leader.host, leader.lane_port))
                 stub: Any = queues_pb2_grpc.QueueBoundaryServiceStub(channel)
                 count: int = (await stub.CheckBoundary(request, timeout=ASK_TIMEOUT_MS / 1000)).finished_count
-            except (grpc.aio.AioRpcError, LogClusterError):
+            except grpc.aio.AioRpcError, LogClusterError:
                 count = 0
             finished = set(led[:count])
             partitions[:] = [partition for partition in partitions if partition not in finished]

@@ -269,7 +269,7 @@ class DeadLetterRouter:
             routed = view.route(exchange, letter.routing_keys, letter.headers, publisher, letter.properties)
         except _DENIALS:
             raise
-        except (ValueError, LogClusterError):
+        except ValueError, LogClusterError:
             # Publishers choose the headers. Retrying would block the queue's other letters forever.
             return message, [], "malformed"
         targets = [target for target in routed if letter.may_reach(target.name)]

@@ -130,7 +130,7 @@ class TransactionIds:
             if self._is_abandoned(transaction.transactional_id) or self._clock.monotonic_ms() >= overdue_ms:
                 try:
                     return await self.end(transaction, "abort")
-                except (InvalidProducerEpoch, ProducerFenced):  # it was aborted before its batch arrived
+                except InvalidProducerEpoch, ProducerFenced:  # it was aborted before its batch arrived
                     return "abort"
                 except LogClusterError:
                     continue

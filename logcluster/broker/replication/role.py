@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
+from typing import Final
 
 from logcluster.model.errors import LogClusterError
 
-_Known_co = TypeVar("_Known_co", bound=int | None, covariant=True)
 
-
-class Role(Generic[_Known_co]):
+class Role[Known: int | None]:
     """The empty role, in which a replica neither serves nor follows. `Leadership` and `Following` extend it.
 
     Those two know their leader and its epoch, and are a `Role[int]`. Every role is a `Role[int | None]`.
@@ -21,9 +19,9 @@ class Role(Generic[_Known_co]):
 
     __slots__ = ("leader_epoch", "leader_id")
 
-    def __init__(self, leader_id: _Known_co, leader_epoch: _Known_co) -> None:
-        self.leader_id = leader_id
-        self.leader_epoch = leader_epoch
+    def __init__(self, leader_id: Known, leader_epoch: Known) -> None:
+        self.leader_id: Final = leader_id
+        self.leader_epoch: Final = leader_epoch
 
     def begin(self) -> None:
         """The replica has this role now, and the one before has ended."""

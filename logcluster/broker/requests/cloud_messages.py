@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from logcluster.broker.leases.ports import LeasedQueue, LeasedRecord, Leases
 from logcluster.broker.relay.ports import Publishing
@@ -32,8 +32,6 @@ from logcluster.model.queues import LateDelete, LeaseCounts, LeaseOutcome
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.model.routing.messages import Message
 from logcluster.runtime.clock import Clock
-
-Result = TypeVar("Result")
 
 
 class QueueEntries(Protocol):
@@ -192,7 +190,7 @@ def _deleted(queue: CloudQueue) -> QueueNotFound:
     return QueueNotFound(f"queue {queue.name!r} was deleted", hint="create the queue again")
 
 
-async def _unless_deleted(queue: CloudQueue, call: Awaitable[Result]) -> Result:
+async def _unless_deleted[Result](queue: CloudQueue, call: Awaitable[Result]) -> Result:
     try:
         return await call
     except UnknownTopicId:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import replace
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress, as_seen_by
 from logcluster.broker.coordinators.shares import charge_to
@@ -53,8 +53,6 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicId
 from logcluster.model.rights import AclOperation, ResourceType
-
-Answer = TypeVar("Answer")
 
 
 class GroupHost(Protocol):
@@ -407,7 +405,7 @@ def may_see_group(access: Access, caller: Caller, group: str) -> bool:
     return access.may(caller, Operation.DESCRIBE_CLUSTER) or access.may(caller, Operation.DESCRIBE_GROUP, group)
 
 
-def _merged(refused: Sequence[Answer | None], answered: Iterable[Answer]) -> tuple[Answer, ...]:
+def _merged[Answer](refused: Sequence[Answer | None], answered: Iterable[Answer]) -> tuple[Answer, ...]:
     """The answers in the order of what was asked: what was refused here, and the others."""
     answers = iter(answered)
     return tuple([next(answers) if refusal is None else refusal for refusal in refused])

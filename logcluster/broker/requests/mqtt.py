@@ -567,7 +567,7 @@ class BridgeSession(MqttSession):
     def _is_bridged(self, topic_filter: bytes) -> bool:
         try:
             return not self._authorize_filter(topic_filter)
-        except (MqttError, LogClusterError):
+        except MqttError, LogClusterError:
             return False
 
     async def _subscribe(self, subscriptions: Sequence[Subscription]) -> list[int | MqttError]:

@@ -7,15 +7,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Sized
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from logcluster.broker.replication.partition import Partition
 from logcluster.model.errors import InvalidRequest, NotLeaderOrFollower, UnknownTopicId
 from logcluster.model.ids import TopicId
 from logcluster.model.limits import PARTITIONS_PER_REQUEST_MAX
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
-
-Item = TypeVar("Item")
 
 
 class PartitionFinder(Protocol):
@@ -88,7 +86,7 @@ def check_partition_count(items: Sized) -> None:
         )
 
 
-async def in_turns(items: Iterable[Item], turns: LoopBudget) -> AsyncIterator[Item]:
+async def in_turns[Item](items: Iterable[Item], turns: LoopBudget) -> AsyncIterator[Item]:
     """The items of a long request, with room for others between them."""
     for index, item in enumerate(items, 1):
         if not index % PARTITIONS_PER_TURN:

@@ -404,7 +404,7 @@ class ProduceHandler:
 def _is_retry(batch: IncomingBatch, replica: Replica) -> bool:
     try:
         return replica.holds(batch.header)
-    except (InvalidProducerEpoch, OutOfOrderSequenceNumber):
+    except InvalidProducerEpoch, OutOfOrderSequenceNumber:
         return False  # judged when the batches before it have been appended
 
 

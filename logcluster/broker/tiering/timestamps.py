@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from logcluster.broker.tiering.folder import LeaderFolder
 from logcluster.core.tiering.blocks import BlockEntry
@@ -21,7 +21,6 @@ from logcluster.record.timestamps import NO_TIMESTAMP
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 
-Value = TypeVar("Value")
 REQUEST_MS_MAX: Final = 4_000
 """Less than the 5 s that clients wait for a lookup, so that they learn why it fails."""
 
@@ -34,7 +33,7 @@ async def find_in_store(
     return await (search.find_newest() if timestamp_ms is None else search.find(timestamp_ms, now_ms=clock.now_ms()))
 
 
-async def _in_time(request: Awaitable[Value]) -> Value:
+async def _in_time[Value](request: Awaitable[Value]) -> Value:
     try:
         async with asyncio.timeout(REQUEST_MS_MAX / 1000):
             return await request

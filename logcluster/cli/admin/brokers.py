@@ -288,7 +288,7 @@ async def _stalled_queues(client: Client, *, timeout_ms: int) -> list[str] | Non
     try:
         async with asyncio.timeout(timeout_ms / 1000):
             return [stall_name(stall) for stall in await client.admin.queues.stalls() if stall.is_fault]
-    except (LogClusterError, TimeoutError):
+    except LogClusterError, TimeoutError:
         return None
 
 

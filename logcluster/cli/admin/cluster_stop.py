@@ -96,7 +96,7 @@ async def _presence(client: Client, broker: BrokerFacts, *, has_controller: bool
     try:
         async with asyncio.timeout(STATUS_TIMEOUT_MS / 1000):
             status = await client.admin.node_status(broker.broker_id)
-    except (TimeoutError, RequestTimedOut, UnavailableError):
+    except TimeoutError, RequestTimedOut, UnavailableError:
         # A broker that is merely slow stays active. Without a controller, that state is stale.
         return Presence.STAYS if broker.is_active and has_controller else Presence.DOWN
     except LogClusterError:

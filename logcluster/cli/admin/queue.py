@@ -167,7 +167,7 @@ async def _limits(client: Client, facts: QueueFacts) -> dict[str, dict[str, str]
         try:
             if found := topic_limits(facts.group, await client.admin.describe_config(topic)):
                 limits[topic] = found
-        except (TopicAuthorizationFailed, UnknownTopicOrPartition):
+        except TopicAuthorizationFailed, UnknownTopicOrPartition:
             limits[topic] = None
     return limits
 

@@ -47,7 +47,7 @@ async def resolve(client: Client, text: str, *, has_letters: bool = False) -> Qu
     try:
         async with asyncio.timeout(_PATIENCE_S):
             found = await client.admin.queues.find(text)
-    except (CoordinatorNotAvailable, TimeoutError):
+    except CoordinatorNotAvailable, TimeoutError:
         if await _is_group(client, text, has_letters=has_letters):  # which must not depend on the catalog
             return native_name(text)
         found = await client.admin.queues.find(text)

@@ -253,6 +253,6 @@ def _zoned_text(time_ms: int, timezone: str) -> str:
     zone: tzinfo
     try:
         zone = ZoneInfo(timezone)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         zone = UTC
     return f"{datetime.fromtimestamp(time_ms // 1000, zone):%a %Y-%m-%d %H:%M:%S %z}"

@@ -173,7 +173,7 @@ async def _state_of(client: Client, transactional_id: str) -> TransactionFacts |
     """Describe a transaction, or fall back to its listing: aborting needs no permission on its topics and groups."""
     try:
         return (await client.admin.transactions.describe(transactional_id))[0]
-    except (TopicAuthorizationFailed, GroupAuthorizationFailed):
+    except TopicAuthorizationFailed, GroupAuthorizationFailed:
         for listing in await client.admin.transactions.list(allow_partial=True):
             if listing.transactional_id == transactional_id:
                 return listing

@@ -83,7 +83,7 @@ def columns_option(text: str) -> tuple[str, ...]:
     try:
         names = tuple(name.strip() for name in next(csv.reader([text], strict=True, skipinitialspace=True)))
         text.encode()
-    except (csv.Error, UnicodeEncodeError):
+    except csv.Error, UnicodeEncodeError:
         names = ()
     if not names or not all(names) or len(set(names)) < len(names):
         raise typer.BadParameter(f"--columns must be distinct names with commas between them, not {text!r}")

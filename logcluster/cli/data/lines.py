@@ -79,7 +79,7 @@ async def read_lines(
     size_bytes_max: int = LINE_BYTES_MAX,
     encoding: str | None = None,
     translates_endings: bool = False,
-) -> AsyncGenerator[list[bytes], None]:
+) -> AsyncGenerator[list[bytes]]:
     """Lists of lines without their line feeds; a last line without one counts.
 
     Args:

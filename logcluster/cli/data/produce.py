@@ -14,7 +14,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import typer
 
@@ -32,7 +32,6 @@ from logcluster.runtime.clock import SystemClock, perf_counter_ns
 if TYPE_CHECKING:
     from logcluster.client.futures import RecordFuture
     from logcluster.client.producer import Producer
-Item = TypeVar("Item")
 TURN_LINES: Final = 2_000
 """After so many lines the event loop gets its turn to send."""
 POLL_MS: Final = 100
@@ -184,7 +183,7 @@ async def _send_all(
             bar.update(tally.acked, total=total)
 
 
-async def _read_records(options: ProduceOptions, tally: Tally, say: Say) -> AsyncGenerator[Iterator[Numbered], None]:
+async def _read_records(options: ProduceOptions, tally: Tally, say: Say) -> AsyncGenerator[Iterator[Numbered]]:
     """Yield the records in turns. Each turn is parsed as it is iterated, so records before an invalid line are sent."""
     parser = options.parser
     rows = None
@@ -232,7 +231,7 @@ async def _check_whole_file(options: ProduceOptions, total_bytes: int) -> None:
         raise _failure(error, "no records were sent") from error
 
 
-async def _while_delivered(source: AsyncGenerator[Item, None], tally: Tally, bar: ProgressLine) -> AsyncIterator[Item]:
+async def _while_delivered[Item](source: AsyncGenerator[Item], tally: Tally, bar: ProgressLine) -> AsyncIterator[Item]:
     """The items of `source`; ends early when a record fails while the input, a quiet pipe perhaps, gives nothing."""
     from logcluster.runtime.scope import TaskScope
 

@@ -122,7 +122,7 @@ def _invalid(message: str) -> typer.BadParameter:
 def _parsed(data: bytes | None) -> object:
     try:
         return _ABSENT if data is None else _JSON.decode(data.decode())
-    except (ValueError, ArithmeticError, RecursionError):
+    except ValueError, ArithmeticError, RecursionError:
         return _ABSENT
 
 

@@ -86,7 +86,7 @@ def _token_end_ms(path: str) -> int | None:
         payload = Path(path).read_text(encoding="ascii").strip().split(".")[1]
         claims = json.loads(base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4)))
         return int(float(claims["exp"]) * 1000)
-    except (OSError, ValueError, IndexError, KeyError, TypeError):
+    except OSError, ValueError, IndexError, KeyError, TypeError:
         return None
 
 

@@ -132,7 +132,7 @@ def certificate_host(config: NodeConfig) -> list[Check]:
     path = config.tls.cert_file
     try:
         names = host_names(Path(path).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
     hosts = [("advertised", config.listeners.public_host, "listeners.advertised_host", "clients and other nodes")]
     if config.advertised_ports:
@@ -156,7 +156,7 @@ def certificate_usage(files: TlsSection) -> list[Check]:
 
     try:
         missing = missing_usages(Path(files.cert_file).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
     missing = [usage for usage in missing if usage == "serverAuth" or files.client_auth == "required"]
     if not missing:

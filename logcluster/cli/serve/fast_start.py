@@ -69,7 +69,7 @@ def prepare(arguments: Sequence[str], environment: Mapping[str, str]) -> Callabl
 
         examined = examine(options.config, options.overrides, environment=environment)
         node = examined.require()
-    except (LogClusterError, OSError):
+    except LogClusterError, OSError:
         return None
 
     def serve() -> None:

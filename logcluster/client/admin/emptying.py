@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from logcluster.client.admin.descriptions import is_compacted
 from logcluster.client.admin.group_descriptions import LastRecords, Shift
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from logcluster.client.admin.queue_descriptions import QueueListing
 
 _GROUPS_AT_A_TIME: Final = 8
-Found = TypeVar("Found")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -192,12 +191,12 @@ async def _offsets_at(
     return [normal] * len(ends)
 
 
-async def _unless_refused(call: Awaitable[Found], timeout_ms: int | None = None) -> Found | None:
+async def _unless_refused[Found](call: Awaitable[Found], timeout_ms: int | None = None) -> Found | None:
     """The right to delete records does not include the right to see everything around them."""
     try:
         async with time_limit(timeout_ms):
             return await call
-    except (LogClusterError, TimeoutError):
+    except LogClusterError, TimeoutError:
         return None
 
 

@@ -339,7 +339,7 @@ class GroupAdmin:
     ) -> Sequence[CommittedOffset]:
         try:
             (facts,) = await self.describe(group)
-        except (GroupIdNotFound, TopicAuthorizationFailed):  # it has no offsets of topics that the caller could name
+        except GroupIdNotFound, TopicAuthorizationFailed:  # it has no offsets of topics that the caller could name
             if must_exist:
                 raise
             return ()

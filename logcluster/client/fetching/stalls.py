@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from logcluster.model.errors import (
     AuthenticationFailed,
@@ -33,10 +33,8 @@ QUIET_MS: Final = 10_000
 """Retriable errors are logged only after this long, because a failover causes them, too."""
 LOG_INTERVAL_MS: Final = 60_000
 
-Key = TypeVar("Key", bound=Hashable)
 
-
-class Stalls(Generic[Key]):
+class Stalls[Key: Hashable]:
     """The partitions or groups whose last attempt failed.
 
     Args:

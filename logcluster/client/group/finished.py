@@ -54,6 +54,6 @@ def from_metadata(metadata: str, committed: int, log_id: bytes) -> Finished | No
         decompressor = zlib.decompressobj()
         text = decompressor.decompress(base64.b64decode(metadata.removeprefix(prefix)), _TEXT_LENGTH_MAX)
         start, *gaps, end = accumulate(map(int, text.split(b",")))
-    except (ValueError, zlib.error):
+    except ValueError, zlib.error:
         return None
     return Finished(start, end, frozenset(gaps)) if decompressor.eof and start == committed else None

@@ -223,7 +223,7 @@ class Queue(Generic[Value_co, Key_co]):
         """Iterate over deliveries. After a cancellation or an error, the iterator continues with the next one."""
         return Resumable(self._deliveries)
 
-    async def _deliveries(self, renew: Renew) -> AsyncGenerator[Delivery[Any, Any], None]:
+    async def _deliveries(self, renew: Renew) -> AsyncGenerator[Delivery[Any, Any]]:
         try:
             while (delivery := await self.take()) is not None:
                 yield delivery
@@ -251,7 +251,7 @@ class Queue(Generic[Value_co, Key_co]):
 
     async def _batches(
         self, renew: Renew, max_records: int | None, max_wait_ms: int | None
-    ) -> AsyncGenerator[list[Delivery[Any, Any]], None]:
+    ) -> AsyncGenerator[list[Delivery[Any, Any]]]:
         try:
             while (deliveries := await self.take_batch(max_records, timeout_ms=max_wait_ms)) is not None:
                 yield deliveries

@@ -74,7 +74,7 @@ class LetterQueue:
             return f"it was sent to {self.name.name!r} directly, so only a purge of that queue discards it"
         return None
 
-    async def messages(self, span: range) -> AsyncGenerator[QueuedRecord, None]:
+    async def messages(self, span: range) -> AsyncGenerator[QueuedRecord]:
         """Iterate over the unfinished messages at these offsets."""
         offset, stop = span.start, min(span.stop, self.span.stop)
         while offset < stop:

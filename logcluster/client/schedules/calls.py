@@ -36,7 +36,7 @@ class ScheduleId(NamedTuple):
         try:
             topic, partition, deliver_at_ms, number = text.rsplit("-", 3)
             found = cls(topic, int(partition), int(deliver_at_ms), bytes.fromhex(number))
-        except (ValueError, AttributeError):
+        except ValueError, AttributeError:
             found = None
         if (
             found is None

@@ -55,7 +55,7 @@ def checked_bytes(name: str, data: Any, *, option: str) -> bytes | None:
         with memoryview(data) as view:
             if view.c_contiguous:
                 return view.tobytes()
-    except (TypeError, ValueError, BufferError):
+    except TypeError, ValueError, BufferError:
         pass
     kind = type(data).__name__
     hint = f"encode it first, or create the producer with `{option}={kind}`"

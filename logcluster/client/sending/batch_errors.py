@@ -26,6 +26,6 @@ def _is_invalid(key: bytes | None, timestamp_ms: int, error: LogClusterError) ->
         return key is None
     try:
         earliest_ms, latest_ms = (int(str(error.facts[name])) for name in ("timestamp_min_ms", "timestamp_max_ms"))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return False
     return 0 <= timestamp_ms < earliest_ms or timestamp_ms > latest_ms

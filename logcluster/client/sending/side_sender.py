@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import ClassVar, Final, Generic, TypeVar
+from typing import ClassVar, Final, TypeVar
 
 from logcluster.client.context import Context
 from logcluster.client.futures import wait_for_end
@@ -42,7 +42,7 @@ Plain tuples are much cheaper than named ones, both to create and for the garbag
 """
 
 
-class _SideBatch(Batch, Generic[Extra]):
+class _SideBatch[Extra](Batch):
     """Records that share an outcome. They are encoded when they are sent, so the builder stays empty."""
 
     __slots__ = ("entries", "request_size_bytes")
@@ -60,7 +60,7 @@ class _SideBatch(Batch, Generic[Extra]):
         self.request_size_bytes = 0
 
 
-class SideSender(ABC, Generic[Extra]):
+class SideSender[Extra](ABC):
     """Buffers and sends one kind of a producer's records.
 
     Args:

@@ -128,7 +128,7 @@ def keys_in(encoded: bytes | None) -> list[str]:
         return []
     try:
         return copy_keys(raw_fields(join_fields({b"CC": encoded})), b"CC")  # `raw_fields` validates it
-    except (PreconditionFailed, MalformedData):
+    except PreconditionFailed, MalformedData:
         return []
 
 

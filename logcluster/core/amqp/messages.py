@@ -188,7 +188,7 @@ def to_delivery(message: Message, queue_name: str) -> Content:
             if has_added:
                 properties = _with_added(found, message)
             return tuple.__new__(Content, (exchange.decode(), key.decode(), properties, body))
-        except (MalformedData, UnicodeDecodeError):
+        except MalformedData, UnicodeDecodeError:
             pass
     return _foreign_content(message, queue_name)
 

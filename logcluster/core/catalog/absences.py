@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Mapping
-from typing import Generic, TypeVar
 
 from logcluster.core.metadata.registrations import BrokerRegistration
 
-Key = TypeVar("Key", bound=Hashable)
 
-
-class Absences(Generic[Key]):
+class Absences[Key: Hashable]:
     """Times each absence from the moment that the observer learned of it.
 
     Attributes:

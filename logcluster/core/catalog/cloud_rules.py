@@ -101,7 +101,7 @@ def _check_redrive_permission(attributes: CloudAttributes) -> None:
     if attributes.redrive_permission is None:
         return
     permission, queues = attributes.redrive_permission
-    if permission not in ("allowAll", "denyAll", "byQueue"):
+    if str(permission) not in ("allowAll", "denyAll", "byQueue"):  # as a client has sent it
         problem = "the redrive permission must be allowAll, denyAll or byQueue"
     elif queues and permission != "byQueue":
         problem = "only the redrive permission byQueue has source queues"

@@ -72,7 +72,7 @@ def key_of(entry: Entry) -> bytes:
             return b"r" + hashlib.sha256(text).digest()[:20]
 
 
-def with_author(entry: Authored, author: str) -> Authored:
+def with_author[Authored: Exchange | NamedQueue | Binding](entry: Authored, author: str) -> Authored:
     return entry if entry.author == author else replace(entry, author=sys.intern(author))
 
 

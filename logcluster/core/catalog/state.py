@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 from logcluster.core.catalog.cloud_entries import CLOUD_VIRTUAL_HOST, CloudEntry
 from logcluster.core.catalog.policies import PolicySet, has_former_exchange
@@ -24,7 +24,6 @@ from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Owne
 
 Keys: TypeAlias = dict[bytes, None]
 """An ordered set of entry keys."""
-Name = TypeVar("Name")
 
 
 def source_key(binding: Binding) -> bytes:
@@ -188,7 +187,7 @@ class CatalogState:
         return [key for key in parents if key not in self.entries]
 
 
-def _discard(index: dict[Name, Keys], name: Name, key: bytes) -> None:
+def _discard[Name](index: dict[Name, Keys], name: Name, key: bytes) -> None:
     keys = index[name]
     del keys[key]
     if not keys:

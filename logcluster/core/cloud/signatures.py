@@ -202,7 +202,7 @@ def _http_date(text: str) -> datetime:
     try:
         found = parsedate_to_datetime(text)
         return found.astimezone(UTC) if found.tzinfo else found.replace(tzinfo=UTC)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise SignatureRefused("malformed", "the request has no valid date header") from None
 
 

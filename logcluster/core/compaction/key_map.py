@@ -196,7 +196,7 @@ def _sort_out(part: bytes | bytearray) -> dict[bytes, bytes]:
 def _group(newest: dict[bytes, bytes]) -> tuple[bytes, array[int]]:
     """Put entries together whose digests begin alike; also returns where groups begin, and where the last one ends."""
     groups: list[list[bytes]] = [[] for _ in range(_GROUPS_PER_PART)]
-    for entry in map(add, newest.keys(), newest.values()):
+    for entry in map(add, newest.keys(), newest.values(), strict=False):
         groups[entry[0] % _GROUPS_PER_PART].append(entry)
     starts = array("I", accumulate((len(group) * _ENTRY_SIZE_BYTES for group in groups), initial=0))
     return b"".join(chain.from_iterable(groups)), starts

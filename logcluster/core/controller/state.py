@@ -10,7 +10,7 @@ every read.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage, TopicImage
 from logcluster.core.metadata.records import MetadataRecord
@@ -27,7 +27,6 @@ ENTRIES_PER_COST: Final = 5
 """Partitions that enter the indexes at the cost of changing one."""
 
 PartitionKey = tuple[TopicId, int]
-K = TypeVar("K")
 
 
 class ControllerState:
@@ -301,7 +300,7 @@ class ControllerState:
             raise InvariantViolation("a partition with in-sync replicas has a leader", partition=partition)
 
 
-def _add(counts: dict[K, int], more: Mapping[K, int]) -> None:
+def _add[K](counts: dict[K, int], more: Mapping[K, int]) -> None:
     for key, count in more.items():
         counts[key] = counts.get(key, 0) + count
 

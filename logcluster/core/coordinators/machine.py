@@ -18,17 +18,14 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import CorruptMessage
 
-Record = TypeVar("Record")
-Response_co = TypeVar("Response_co", covariant=True)
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Result(Generic[Record, Response_co]):
+class Result[Record, Response]:
     """The decision of a handler.
 
     Args:
@@ -40,12 +37,12 @@ class Result(Generic[Record, Response_co]):
     """
 
     records: tuple[Record, ...] = ()
-    response: Response_co
+    response: Response
     wake: tuple[str, ...] = ()
     on_appended: Callable[[], None] | None = None
 
 
-class Entity(ABC, Generic[Record]):
+class Entity[Record](ABC):
     """An object whose state is a set of records under one name: a group, a transactional id or a queue."""
 
     @abstractmethod
@@ -67,7 +64,7 @@ class Entity(ABC, Generic[Record]):
         """The user who keeps it in memory, and whose share of `Coordinator.pool` it takes; empty if there is none."""
         return ""
 
-    def on_loaded(self, now_ms: int) -> None:
+    def on_loaded(self, now_ms: int) -> None:  # noqa: B027 - optional
         """All its records are replayed out of storage: begin sessions and deadlines at `now_ms` (monotonic)."""
 
     def next_deadline_ms(self) -> int | None:
@@ -78,7 +75,7 @@ class Entity(ABC, Generic[Record]):
         """Nothing of it lives outside of its records, so that it may be forgotten and read again."""
         return self.next_deadline_ms() is None
 
-    def check(self) -> None:
+    def check(self) -> None:  # noqa: B027 - optional
         """Check everything that must hold.
 
         Raises:
@@ -86,10 +83,7 @@ class Entity(ABC, Generic[Record]):
         """
 
 
-AnyEntity = TypeVar("AnyEntity")
-
-
-class Coordinator(ABC, Generic[AnyEntity, Record]):
+class Coordinator[AnyEntity, Record](ABC):
     """One kind of coordinator. There is one object per broker, with no state except settings and metadata.
 
     Attributes:
@@ -126,7 +120,7 @@ _FIRST: Final = b"g"
 _END_OF_NAME: Final = b"\x00"
 
 
-class RecordCodec(ABC, Generic[Record]):
+class RecordCodec[Record](ABC):
     """Encodes a coordinator's records. A key is `prefix(entity)` followed by the part that identifies the record.
 
     All records of an entity are therefore adjacent in the store. The runtime ensures that entity names contain no zero

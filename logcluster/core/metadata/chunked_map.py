@@ -7,7 +7,7 @@ a chunk do not differ in it, so comparing two costs what changed between them.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence, ValuesView
-from typing import Final, Generic, TypeVar
+from typing import Final, TypeVar
 
 V = TypeVar("V")
 
@@ -123,7 +123,7 @@ class _Values(ValuesView[V]):
                     yield value
 
 
-class ChunkedMapDraft(Generic[V]):
+class ChunkedMapDraft[V]:
     """The next version of a map while it is written; copies a chunk when it first changes it.
 
     Attributes:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from difflib import get_close_matches
 from functools import lru_cache
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
 from logcluster.model.errors import InvalidConfig, InvalidRequest
@@ -30,7 +30,6 @@ _DECIMAL: Final = re.compile(r"[0-9]+(\.[0-9]+)?")
 ConfigValue = int | float | bool | str | tuple[object, ...]
 
 
-Value_co = TypeVar("Value_co", bound=ConfigValue, covariant=True)
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
@@ -55,14 +54,14 @@ def settings_cache(entries_max: int) -> Callable[[Function], Function]:
 
 
 @dataclass(frozen=True, slots=True)
-class Parser(Generic[Value_co]):
+class Parser[Value: ConfigValue]:
     """Converts the text of a setting to its value, and describes the accepted values for the settings reference."""
 
     type_name: str
     allowed: str
-    convert: Callable[[str], Value_co]
+    convert: Callable[[str], Value]
 
-    def __call__(self, text: str) -> Value_co:
+    def __call__(self, text: str) -> Value:
         """Return the value, or raise `ValueError` with a message that says what is allowed."""
         return self.convert(text)
 

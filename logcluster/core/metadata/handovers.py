@@ -43,5 +43,5 @@ def decode_handovers(text: str) -> dict[str, Handover]:
             )
             for cluster_id, one in json.loads(text or "{}").items()
         }
-    except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError):
+    except ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError:
         raise ValueError("must be a value that `logcluster standby promote` has written") from None

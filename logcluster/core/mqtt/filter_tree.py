@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from sys import getsizeof
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from logcluster.core.mqtt.topics import has_wildcard, matches
 
 SPARSE_BYTES_PER_ITEM: Final = 160
-
-Value = TypeVar("Value")
 
 
 def shrink(table: dict[Any, Any]) -> None:
@@ -33,7 +31,7 @@ class _Branch(dict[bytes | None, "_Branch | bytes"]):
         return levels[self.depth] if self.depth < len(levels) else None
 
 
-class FilterTree(Generic[Value]):
+class FilterTree[Value]:
     """Maps filters to values. Those with a wildcard are also in a radix tree, which branches only where they differ."""
 
     __slots__ = ("_root", "values")

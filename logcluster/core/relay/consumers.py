@@ -9,11 +9,10 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator, Sequence
 from itertools import islice
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from logcluster.model.errors import QueueInExclusiveUse
 
-Key = TypeVar("Key", bound=Hashable)
 Item = TypeVar("Item")
 
 
@@ -26,7 +25,7 @@ class _Consumer:
         self.is_blocked = False
 
 
-class QueueConsumers(Generic[Key]):
+class QueueConsumers[Key: Hashable]:
     """Deals messages to the consumers that have credit: the highest priority first, and in turn within a priority.
 
     Args:

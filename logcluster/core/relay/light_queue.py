@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Hashable, Iterable, Sequence
 from heapq import heapify, heappop, heappush
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from logcluster.core.relay.consumers import QueueConsumers
 from logcluster.core.relay.message_memory import MessageMemory, memory_of
@@ -30,8 +30,6 @@ STALLED_MS: Final = 1_000
 DELIVERIES_PER_STEP: Final = 1_024
 LENGTH_LIMIT: Final = "queue_length"
 SIZE_LIMIT: Final = "exclusive_queue_size"
-
-Key = TypeVar("Key", bound=Hashable)
 
 
 class _Entry:
@@ -60,7 +58,7 @@ class _Level:
         return self.returned[0][1] if self.returned else self.fresh[0]
 
 
-class LightQueue(Generic[Key]):
+class LightQueue[Key: Hashable]:
     """One light queue. `Key` identifies a consumer or a fetcher; times are wall-clock times.
 
     A message expires when it is the first of its priority, so one may wait behind a message with a longer life.

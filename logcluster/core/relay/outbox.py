@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import islice
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from logcluster.core.replication.producer_state import advance_sequence
 from logcluster.model.backoff import doubled_ms
@@ -41,8 +41,6 @@ OPEN_MS_MAX: Final = 1_000
 BACKOFF_MS_MIN: Final = 2
 BACKOFF_MS_MAX: Final = 250
 EPOCH_MAX: Final = 2**15 - 1
-
-Ticket = TypeVar("Ticket")
 
 
 class Identity(NamedTuple):
@@ -84,7 +82,7 @@ class Identities:
             self._next = None
 
 
-class Batch(Generic[Ticket]):
+class Batch[Ticket]:
     """Messages that are stored or refused together.
 
     Attributes:
@@ -114,7 +112,7 @@ class Batch(Generic[Ticket]):
         """An attempt has an unknown outcome."""
 
 
-class Attempt(Generic[Ticket]):
+class Attempt[Ticket]:
     """One transmission of a batch. `is_first` says that no unresolved batch preceded it."""
 
     __slots__ = ("batch", "is_first")
@@ -124,7 +122,7 @@ class Attempt(Generic[Ticket]):
         self.is_first = is_first
 
 
-class Outbox(Generic[Ticket]):
+class Outbox[Ticket]:
     """The unresolved batches for one queue, oldest first.
 
     Args:

@@ -112,7 +112,7 @@ def decode_listing(name: str, data: Buffer) -> Listing:
         document = json.loads(content)
         listing = tuple(Extent(*fields) for fields in document["extents"])
         is_valid = document["format"] == _FORMAT and bool(listing) and all(map(_is_valid, listing))
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         is_valid = False
     if not is_valid:
         raise RemoteDataDamaged(f"object {name} has an unknown format", object=name)

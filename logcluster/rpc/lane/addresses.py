@@ -10,11 +10,10 @@ import asyncio
 import ipaddress
 import socket
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from logcluster.runtime.scope import TaskScope
 
-Connection = TypeVar("Connection")
 NEXT_ATTEMPT_MS: Final = 250
 
 
@@ -28,7 +27,7 @@ async def addresses_of(host: str, port: int) -> list[str]:
     return [host]
 
 
-async def first_responsive(
+async def first_responsive[Connection](
     addresses: Sequence[str],
     attempt: Callable[[str], Coroutine[Any, Any, Connection]],
     discard: Callable[[Connection], None],

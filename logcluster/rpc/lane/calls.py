@@ -458,7 +458,7 @@ class StreamRequest(ClientCall):
                 for request in requests:
                     await self._write(request)
             await self._end_writing()
-        except (AioRpcError, asyncio.InvalidStateError):
+        except AioRpcError, asyncio.InvalidStateError:
             return
         finally:
             # The iterator raised, or this task was cancelled: nobody will send the rest.

@@ -407,7 +407,7 @@ class LaneChannel:
                 return
             try:
                 lifetime_ms = (await prove(open_call, identity)).session_lifetime_ms
-            except (grpc.aio.AioRpcError, errors.LogClusterError):
+            except grpc.aio.AioRpcError, errors.LogClusterError:
                 lifetime_ms = int(lifetime_ms * (1 - RENEW_AFTER))
 
     def _new_connection(self) -> ClientConnection:

@@ -16,7 +16,7 @@ import types
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Sequence
 from math import inf
-from typing import Final, Generic, Protocol, TypeVar, cast
+from typing import Final, Protocol, cast
 
 from logcluster.model.probes import probe
 from logcluster.rpc.lane import frames
@@ -59,16 +59,13 @@ class LateWriter(Protocol):
         """Say what there is to say."""
 
 
-CallType = TypeVar("CallType", bound=OpenCall)
-
-
 @types.coroutine
-def next_turn() -> Generator[None, None, None]:
+def next_turn() -> Generator[None]:
     """Let the loop run everything else once. Cancellation: atomic."""
     yield
 
 
-class DeadlineWatch(Generic[CallType]):
+class DeadlineWatch[CallType: OpenCall]:
     """Expires the calls of a table at their deadlines, with one timer for all of them."""
 
     __slots__ = ("_calls", "_loop", "_timer", "armed_for")
@@ -115,7 +112,7 @@ class DeadlineWatch(Generic[CallType]):
             call.expire()
 
 
-class LaneConnection(LaneProtocol, ABC, Generic[CallType]):
+class LaneConnection[CallType: OpenCall](LaneProtocol, ABC):
     """The base class of both sides. A network creates it; it cannot be reused."""
 
     def __init__(self, *, options: LaneOptions, is_server: bool) -> None:

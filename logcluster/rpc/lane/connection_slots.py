@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from logcluster.core.rights.pools import may_take_slot
 from logcluster.model.errors import BrokerNotAvailable
@@ -29,10 +29,8 @@ RESCUE: Final = frozenset(
 )
 """What `logcluster config` calls. A limit that was lowered at run time does not apply, so that it can be undone."""
 
-Connection = TypeVar("Connection", bound=Hashable)
 
-
-class ConnectionSlots(Generic[Connection]):
+class ConnectionSlots[Connection: Hashable]:
     """The connection slots of one server.
 
     Args:

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from logcluster.runtime.ticks import next_tick
 
 TURNS: Final = 20
 """Parts of an interval; in each a part of the members is visited."""
 
-Member = TypeVar("Member", bound=Hashable)
 
-
-class Rounds(Generic[Member]):
+class Rounds[Member: Hashable]:
     """Calls `visit` with each member once per interval. It is idle while it has no members."""
 
     def __init__(self, interval_ms: int, visit: Callable[[Member], None]) -> None:

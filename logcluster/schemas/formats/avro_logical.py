@@ -61,7 +61,7 @@ def checked(schema: dict[str, Any], field: tuple[str, ...], *, keeps_stored: boo
 def _read_checked(stored: Any, writer: Any, _reader: Any) -> Any:
     try:
         return logical_value(stored, writer["original"])
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         if writer["keeps_stored"]:
             return stored
         where = f"field {'.'.join(writer['field'])}: " if writer["field"] else ""

@@ -136,7 +136,7 @@ class _Comparison:
         if reader.proto.options.map_entry != writer.proto.options.map_entry:
             return False
         if reader.proto.options.map_entry:
-            return all(map(self._reads, reader.proto.field, writer.proto.field))
+            return all(map(self._reads, reader.proto.field, writer.proto.field, strict=False))
         if reader.name == writer.name:
             self._pending.append((new.type_name, old.type_name))
         return reader.name == writer.name

@@ -97,7 +97,7 @@ class ParsedProtobuf(ParsedSchema):
 def _decode(text: str) -> FileDescriptorProto:
     try:
         return FileDescriptorProto.FromString(base64.b64decode(text, validate=True))
-    except (binascii.Error, DecodeError):
+    except binascii.Error, DecodeError:
         raise InvalidSchema("the schema is neither .proto text nor a FileDescriptorProto in base64") from None
 
 

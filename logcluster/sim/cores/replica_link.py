@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Generic, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Self, cast
 
 import grpc
 
@@ -24,10 +24,8 @@ if TYPE_CHECKING:
     from logcluster.sim.cores.process_loop import ProcessLoop
     from logcluster.sim.cores.sim_broker import SimBroker
 
-Message = TypeVar("Message")
 
-
-class StreamEnd(Generic[Message]):
+class StreamEnd[Message]:
     """One end of a stream: the part of `rpc.lane.streams.MessageStream` that `ReplicaFeed` and `ReplicaStream` use."""
 
     def __init__(self, loop: ProcessLoop, send: Callable[[bytes], None], read: Callable[[bytes], Message]) -> None:

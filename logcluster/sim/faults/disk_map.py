@@ -124,7 +124,7 @@ class DiskMap:
         while position + HEADER_SIZE_BYTES <= len(durable):
             try:
                 header = read_header(durable, position)
-            except (CorruptMessage, UnsupportedVersion):
+            except CorruptMessage, UnsupportedVersion:
                 return
             end = position + header.size_bytes
             if end > len(durable) or header.next_offset > recovery_point:

@@ -10,15 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, TypeVar
 
 from logcluster.sim.faults.ports import FaultNode
 from logcluster.sim.loopback import LoopbackNetwork
 
-Value = TypeVar("Value")
 
-
-class Stacked(Generic[Value]):
+class Stacked[Value]:
     """The values that faults hold on one property of one node.
 
     Args:

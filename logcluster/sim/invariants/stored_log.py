@@ -94,7 +94,7 @@ class StoredLogWalk:
     def _header(self, data: bytes | bytearray, position: int) -> BatchHeader | None:
         try:
             header = read_header(data, position)
-        except (CorruptMessage, UnsupportedVersion):
+        except CorruptMessage, UnsupportedVersion:
             return None
         if position + header.size_bytes > len(data):
             return None

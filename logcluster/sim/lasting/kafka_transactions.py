@@ -62,7 +62,7 @@ class _Target:
             try:
                 self._broker = await self._find(self._broker)
                 return await self._stream.connect(self._broker)
-            except (ConnectionEnded, Refused, OSError):
+            except ConnectionEnded, Refused, OSError:
                 self._broker = brokers[brokers.index(self._broker) - 1]
                 await self._stream.process.clock.sleep_ms(RETRY_MS)
 

@@ -70,7 +70,8 @@ class TieringWorkload:
 
     def _new_reader(self, *args: Any, **options: Any) -> reader.RemoteReader:
         """The smallest cache that the settings allow would hold all records of a run."""
-        return reader.RemoteReader(*args, **options | {"cache_bytes_max": self._cache_bytes_max})
+        options["cache_bytes_max"] = self._cache_bytes_max
+        return reader.RemoteReader(*args, **options)
 
     def start(self) -> None:
         """Schedule the store's faults. They end with the fault plan."""

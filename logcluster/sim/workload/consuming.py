@@ -115,11 +115,11 @@ class ConsumingActor(Actor):
         wait_ms = self.rng.randint(1, options.poll_ms_max)
         if way < COLUMNS_SHARE:
             columns = consumer.columns(max_records=options.records_per_poll_max, max_wait_ms=wait_ms)
-            async with aclosing(cast("AsyncGenerator[RecordColumns, None]", columns)) as found:
+            async with aclosing(cast("AsyncGenerator[RecordColumns]", columns)) as found:
                 await self._poll_with(consumer, voice, lambda: next_records(found))
             return
         batches = consumer.batches(max_records=options.records_per_poll_max, max_wait_ms=wait_ms)
-        async with aclosing(cast("AsyncGenerator[list[ConsumerRecord], None]", batches)) as generator:
+        async with aclosing(cast("AsyncGenerator[list[ConsumerRecord]]", batches)) as generator:
             await self._poll_with(consumer, voice, lambda: anext(generator))
 
     async def _poll_with(

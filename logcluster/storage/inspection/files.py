@@ -62,7 +62,7 @@ def read_file(files: Files, path: str) -> bytes | None:
     """Return the contents of a file, or None if it does not exist. A file above the size limit is cut off."""
     try:
         file = files.open(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     try:
         return file.read_at(0, min(file.size(), WHOLE_FILE_SIZE_BYTES_MAX))

@@ -34,7 +34,7 @@ def read_quorum_store(directory: str) -> PersistedState:
     for _ in range(ATTEMPTS_MAX - 1):
         try:
             return _read_copy(directory)
-        except (StorageFailure, FileNotFoundError):
+        except StorageFailure, FileNotFoundError:
             continue
     return _read_copy(directory)
 

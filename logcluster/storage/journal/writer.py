@@ -18,7 +18,7 @@ import hashlib
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
-from typing import Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from logcluster.model.errors import DiskFull
 from logcluster.model.limits import KIB, MIB
@@ -60,7 +60,7 @@ class HasLog(Protocol):
 Owner = TypeVar("Owner", bound=HasLog)
 
 
-class Round(Generic[Owner]):
+class Round[Owner: HasLog]:
     """One write to the journal.
 
     Attributes:

@@ -34,7 +34,7 @@ class ScrubProgress:
         """Read the file. If it is missing or damaged, the scrub starts over."""
         try:
             return cls(**read_checked(filesystem, log_directory, PROGRESS_FILE) or {})
-        except (OSError, CorruptLog, TypeError):
+        except OSError, CorruptLog, TypeError:
             return cls()
 
     def write(self, filesystem: Filesystem, log_directory: str) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -15,7 +15,6 @@ from chaos.foreign.conversation import ForeignClient, ForeignError
 PATIENCE_S = 60
 STARTED_MS = int(time.time() * 1_000)
 """Records with an old timestamp would be deleted by the next retention check."""
-Found = TypeVar("Found")
 Start = Callable[..., ForeignClient]
 
 
@@ -33,7 +32,7 @@ def new_name(what: str) -> str:
     return f"{what}-{os.urandom(4).hex()}"
 
 
-def until(look: Callable[[], Found], is_right: Callable[[Found], bool]) -> Found:
+def until[Found](look: Callable[[], Found], is_right: Callable[[Found], bool]) -> Found:
     """Look again and again: what one broker was told, the others learn a moment later."""
     deadline_s = time.monotonic() + PATIENCE_S
     while True:

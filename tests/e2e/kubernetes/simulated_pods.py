@@ -202,7 +202,7 @@ class PodProcess:
                     head = await reader.readline()
                 finally:
                     writer.close()
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             return False
         return head.split()[1:2] == [b"200"]
 

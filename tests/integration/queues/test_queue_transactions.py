@@ -81,7 +81,7 @@ async def test_every_job_has_one_output_while_brokers_die_and_workers_fail(clust
                             await txn.ack(deliveries)
                             if attempt % 4 == 0:
                                 raise ZeroDivisionError
-                    except (ZeroDivisionError, logcluster.TransactionAborted, InvalidRecordState):
+                    except ZeroDivisionError, logcluster.TransactionAborted, InvalidRecordState:
                         with contextlib.suppress(InvalidRecordState):  # others have some of them already
                             await queue.nack(deliveries, delay_ms=0)
                         continue

@@ -93,7 +93,7 @@ class Coordinators:
             host = self.host(await self.coordinator(transactional_id))
             try:
                 return await getattr(host, method)(*arguments, timeout_ms=2_000, **options)
-            except (CoordinatorNotAvailable, NotCoordinator, RequestTimedOut):
+            except CoordinatorNotAvailable, NotCoordinator, RequestTimedOut:
                 await self.scene.sleep(50)
 
     async def init(self, name: str = "payments", instance: str = "a") -> TransactionIdentity:

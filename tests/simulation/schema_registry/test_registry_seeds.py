@@ -147,7 +147,7 @@ def play_races():
     async def race():
         for subject in SUBJECTS:
             bodies = [record(f"{name}?") for name in "uvw"]
-            for reply in await asyncio.gather(*map(partial(register, subject), run.instances, bodies)):
+            for reply in await asyncio.gather(*map(partial(register, subject), run.instances, bodies, strict=False)):
                 run.acknowledged.append((subject, reply.value["id"]))
 
     def register(subject, instance, body):

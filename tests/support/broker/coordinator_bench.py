@@ -45,11 +45,10 @@ TOPIC = "__notes"
 TOPIC_ID = TopicId(b"n" * 16)
 FOR_EVER_MS = 10**9
 Pair = tuple[bytes, bytes | None]
-Case = TypeVar("Case", bound=Callable[..., Coroutine[Any, Any, None]])
 Answer = TypeVar("Answer")
 
 
-def in_virtual_time(test: Case) -> Case:
+def in_virtual_time[Case: Callable[..., Coroutine[Any, Any, None]]](test: Case) -> Case:
     """Run a test on a loop whose clock jumps from timer to timer; one that waits for nothing fails at once."""
 
     @functools.wraps(test)

@@ -6,14 +6,12 @@ import asyncio
 import functools
 import random
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from logcluster.sim.event_loop import SimulatedEventLoop
 
-Case = TypeVar("Case", bound=Callable[..., Coroutine[Any, Any, None]])
 
-
-def in_virtual_time(test: Case) -> Case:
+def in_virtual_time[Case: Callable[..., Coroutine[Any, Any, None]]](test: Case) -> Case:
     """Run a test on a loop whose clock jumps from timer to timer; one that waits for nothing fails at once."""
 
     @functools.wraps(test)

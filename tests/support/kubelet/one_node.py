@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 ROOT = Path(__file__).resolve().parents[3]
 ADDRESS = "10.244.0.1"
@@ -18,10 +17,8 @@ LOAD_BALANCER_PREFIX = "10.97.0."
 PATIENCE_S = 600.0
 """Ends a test that hangs. It is no measure of speed."""
 
-T = TypeVar("T")
 
-
-def until(what: str, attempt: Callable[[], T | None]) -> T:
+def until[T](what: str, attempt: Callable[[], T | None]) -> T:
     """Repeat `attempt` until it returns something true."""
     deadline_s = time.monotonic() + PATIENCE_S
     while not (found := attempt()):

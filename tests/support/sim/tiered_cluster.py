@@ -72,7 +72,7 @@ class TieredCluster:
         def holds():
             try:
                 return bool(condition())
-            except (StopIteration, LogClusterError):  # no leader yet
+            except StopIteration, LogClusterError:  # no leader yet
                 return False
 
         await self.world.wait(holds, timeout_ms=timeout_ms, what=what)

@@ -83,7 +83,7 @@ def outcome(codec_of, value, limited, converting=(), is_lowered=False):
         return "type refused"
     try:
         payload = write(codec, value)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         if codec_of not in limited:
             raise
         return "value refused"

@@ -11,7 +11,7 @@ from logcluster.sim.event_loop import close_task
 
 
 class Pause:
-    def __await__(self) -> Generator[None, None, None]:
+    def __await__(self) -> Generator[None]:
         yield
 
 

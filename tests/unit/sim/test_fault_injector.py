@@ -35,7 +35,7 @@ class Stage:
         self.seen: dict[str, Any] = {}
         self.acked = 0
 
-    def run(self, look: Callable[["Stage", int], None] | None = None, *, every_ms: int = 10) -> "Stage":
+    def run(self, look: Callable[[Stage, int], None] | None = None, *, every_ms: int = 10) -> Stage:
         """Run the plan; `look` is told the time since it began."""
 
         async def watch() -> None:

@@ -84,7 +84,7 @@ def codec_of(request: Request, request_id: str) -> Codec:
     return JsonCodec(request, request_id) if is_json else QueryCodec(request, request_id)
 
 
-def _validated(decode: Callable[[], AnyShape]) -> AnyShape:
+def _validated[AnyShape: Shape](decode: Callable[[], AnyShape]) -> AnyShape:
     try:
         return decode()
     except msgspec.ValidationError as error:

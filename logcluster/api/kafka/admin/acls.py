@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from enum import IntEnum
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import error_fields
@@ -31,8 +31,6 @@ MATCH: Final = 2
 """In a filter, as a type of pattern: every rule that holds for a thing of this name."""
 OTHER_RESOURCES: Final = frozenset({6, 7})
 """Delegation tokens and users, which no rule is about here."""
-
-Number = TypeVar("Number", bound=IntEnum)
 
 
 class AclRequests:
@@ -170,11 +168,11 @@ def _filter(asked: Any, resource_type: int) -> AclFilter | None:
     )
 
 
-def _filter_number(kind: type[Number], number: int) -> Number | None:
+def _filter_number[Number: IntEnum](kind: type[Number], number: int) -> Number | None:
     return None if number == ANY else _number(kind, number)
 
 
-def _number(kind: type[Number], number: int) -> Number:
+def _number[Number: IntEnum](kind: type[Number], number: int) -> Number:
     """Raises InvalidRequest."""
     with suppress(ValueError):
         if (value := kind(number)) is not ResourceType.MQTT_TOPIC:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from struct import Struct
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from logcluster.api.kafka.codec.costs import PARTS_PER_STEP, STEP_COST
 from logcluster.api.kafka.codec.primitives import INT32, Buffer, Reader, size, text, unsigned
@@ -41,11 +41,7 @@ class OfTopic(Protocol):
         ...
 
 
-Part = TypeVar("Part")
-PartOfTopic = TypeVar("PartOfTopic", bound=OfTopic)
-
-
-def read_partitions(
+def read_partitions[Part](
     reader: Reader, version: int, name_of: TopicNames, read: Callable[[Reader, str, bytes], Part]
 ) -> Steps[list[Part]]:
     """Read what a request says of partitions, by topic.
@@ -81,7 +77,7 @@ def check_part_count(count: int) -> None:
         raise ValueError(f"the request has more than {PARTITIONS_PER_REQUEST_MAX:,} partitions")
 
 
-def write_partitions(
+def write_partitions[PartOfTopic: OfTopic](
     parts: Iterable[PartOfTopic], version: int, write: Callable[[PartOfTopic], Iterable[Buffer]], *, is_flexible: bool
 ) -> Steps[list[Buffer]]:
     """Write what an answer says of partitions; those of a topic stand together, as it was named in the request.

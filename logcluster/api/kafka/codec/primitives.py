@@ -95,7 +95,7 @@ class Reader:
         length: int
         position = self.position
         if self.is_flexible:
-            length = self.data[position]
+            length: int = self.data[position]
             if length < 0x80:
                 self.position = position + 1
             else:

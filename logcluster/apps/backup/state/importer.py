@@ -122,8 +122,11 @@ class Importer:
 
     async def _call(self, broker_id: int | None, request: pb.ImportStateRequest) -> pb.ImportStateResponse:
         connections = self._context.connections
+        response: pb.ImportStateResponse
         if broker_id is None:
-            return await connections.ask_any(
+            response = await connections.ask_any(
                 lambda stubs: stubs.backup_state.ImportState, request, timeout_ms=TIMEOUT_MS, attempt_ms=ATTEMPT_MS
             )
-        return await call(connections.stubs(broker_id).backup_state.ImportState, request, timeout_ms=ATTEMPT_MS)
+        else:
+            response = await call(connections.stubs(broker_id).backup_state.ImportState, request, timeout_ms=ATTEMPT_MS)
+        return response

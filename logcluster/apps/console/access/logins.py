@@ -209,7 +209,7 @@ class Logins:
     async def _connect_anonymously(self) -> None:
         try:
             viewer = await Viewer.open(self._connect, {}, self._clock)
-        except (AuthenticationFailed, ClusterAuthorizationFailed):
+        except AuthenticationFailed, ClusterAuthorizationFailed:
             self._refuse(LoginRequired(), RECHECK_USERS_MS)
         except LogClusterError as error:
             self._refuse(self._for_strangers(error), RECONNECT_MS)

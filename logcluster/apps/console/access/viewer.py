@@ -107,7 +107,7 @@ class Viewer:
                 self.monitor.invalidate()
             self.caller = caller
             self.sees_all_figures = self.checks_scope and await self._may_see_all_figures()
-        except (AuthenticationFailed, ClusterAuthorizationFailed, InconsistentClusterId):
+        except AuthenticationFailed, ClusterAuthorizationFailed, InconsistentClusterId:
             self._is_revoked = True
         except LogClusterError:
             pass  # the pages report that the cluster is unreachable

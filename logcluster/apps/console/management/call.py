@@ -71,7 +71,7 @@ class Call:
         """Parse the body. An empty one is an empty object."""
         try:
             values = json.loads(self.data or b"{}")
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             values = None
         if not isinstance(values, dict):
             raise InvalidInput("not_json")

@@ -76,7 +76,7 @@ class ManagementApi:
             response = _error(error)
         except TimeoutError:
             response = _error(timed_out(limit_ms, is_action=is_change))
-        except (ClientDisconnect, UnicodeError):
+        except ClientDisconnect, UnicodeError:
             response = _error(InvalidInput("the request is incomplete, or is not valid UTF-8"))
         except Exception:
             log.exception("%s %s failed", request.method, path)

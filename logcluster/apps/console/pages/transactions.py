@@ -96,7 +96,7 @@ async def _state_of(ctx: Context, transactional_id: str) -> TransactionFacts | T
     admin = ctx.client.admin.transactions
     try:
         return (await admin.describe(transactional_id))[0]
-    except (TopicAuthorizationFailed, GroupAuthorizationFailed, TransactionalIdAuthorizationFailed):
+    except TopicAuthorizationFailed, GroupAuthorizationFailed, TransactionalIdAuthorizationFailed:
         for one in await admin.list():
             if one.transactional_id == transactional_id:
                 return one

@@ -46,7 +46,7 @@ def decode_cursor(text: str, *, topic_id: bytes, partitions: Sequence[int]) -> C
     try:
         data = base64.urlsafe_b64decode(text + "==")
         offsets = _unpack(data[len(fingerprint) :])
-    except (ValueError, IndexError, zlib.error):
+    except ValueError, IndexError, zlib.error:
         raise InvalidRequest("the position in this link is incomplete or damaged", hint=_HINT) from None
     if not data.startswith(fingerprint) or len(offsets) > len(partitions):
         raise InvalidRequest(

@@ -94,7 +94,7 @@ async def export(
     line: Callable[[ConsumerRecord], bytes],
     *,
     clock: Clock,
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """The lines of the matching records, a few at a time.
 
     Raises:

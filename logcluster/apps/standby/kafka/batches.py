@@ -85,7 +85,7 @@ class BatchConverter:
         while len(data) - position >= _PREFIX.size:
             try:
                 header = self._verified_header(data, position)
-            except (CorruptMessage, StandbyRefused):
+            except CorruptMessage, StandbyRefused:
                 if position:
                     return
                 raise

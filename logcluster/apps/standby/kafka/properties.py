@@ -99,7 +99,7 @@ def _read(path: Path, description: str) -> bytes:
 def _tls_context(values: Mapping[str, str]) -> ssl.SSLContext:
     try:
         context = ssl.create_default_context(cadata=_trusted_certificates(values))
-    except (ssl.SSLError, TypeError):
+    except ssl.SSLError, TypeError:
         raise InvalidConfig("a trusted certificate of the Kafka client properties is damaged") from None
     # Kafka's clients accept authorities without the extensions that Python 3.13 demands.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT

@@ -90,7 +90,7 @@ class FinishedDeletion:
         try:
             async with asyncio.timeout(TIMEOUT_MS / 1000):
                 await self._run()
-        except (LogClusterError, TimeoutError):
+        except LogClusterError, TimeoutError:
             pass  # the queue reports unavailable state as a stall, and the next run tries again
         finally:
             self.next_ms = clock.monotonic_ms() + INTERVAL_MS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from logcluster.broker.queues.window import Portion
 from logcluster.model.limits import MIB
@@ -16,13 +16,12 @@ from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb
 
 Operation: TypeAlias = pb.LinkOperation
 Event: TypeAlias = pb.LinkEvent
-Item = TypeVar("Item", Operation, Event)
 
 FRAME_SIZE_BYTES: Final = 2 * MIB
 """A frame ends with the item that exceeds this size. An outbox that holds more is congested."""
 
 
-class Outbox(Generic[Item]):
+class Outbox[Item: (Operation, Event)]:
     """What one end of a link has yet to send.
 
     Attributes:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from google.protobuf.descriptor import ServiceDescriptor
 from google.protobuf.message import Message
@@ -34,9 +34,6 @@ from logcluster.wire.status import error_detail, error_from_detail
 AdminRequest = requests.AdminRequest | ChangeVoter | DescribeBalance | CreateAccessKey
 AdminResult = requests.Response | bool | BalancePlan | BalanceStatus | NewAccessKey
 """The controller's response. For `ChangeVoter`, whether the change is complete."""
-
-RequestT = TypeVar("RequestT")
-ResultT = TypeVar("ResultT")
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +69,7 @@ RIGHTS_SERVICE: Final = Service(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Codec(Generic[RequestT, ResultT]):
+class Codec[RequestT, ResultT]:
     """Converts a request and its result to and from protobuf. Brokers forward requests, so they need both ways."""
 
     read_request: Callable[[Any], RequestT]
@@ -82,7 +79,7 @@ class Codec(Generic[RequestT, ResultT]):
 
 
 @dataclass(frozen=True, slots=True)
-class Authorization(Generic[RequestT]):
+class Authorization[RequestT]:
     """The permissions that a request needs. If the caller lacks one of them, the whole request is denied."""
 
     operation: Operation
@@ -100,7 +97,7 @@ class Outcome(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Audit(Generic[RequestT, ResultT]):
+class Audit[RequestT, ResultT]:
     """How the active controller logs a request."""
 
     record: Callable[[RequestT], AuditRecord]
@@ -123,7 +120,7 @@ class ActiveController(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class AdminOperation(Generic[RequestT, ResultT]):
+class AdminOperation[RequestT, ResultT]:
     """An admin request that changes the cluster, and is therefore executed by the active controller."""
 
     rpc: Rpc

@@ -8,7 +8,7 @@ now and did not exist before was created by the first attempt.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import LogClusterError
@@ -16,9 +16,6 @@ from logcluster.model.probes import probe
 
 ATTEMPTS_MAX: Final = 3
 """Each attempt has its own timeout for finding a controller."""
-
-RequestT = TypeVar("RequestT")
-ResultT = TypeVar("ResultT")
 
 
 class Evidence(NamedTuple):
@@ -30,7 +27,7 @@ class Evidence(NamedTuple):
     """Waits a limited time for an image that meets a condition, and returns the latest image in either case."""
 
 
-class Retry(Generic[RequestT, ResultT]):
+class Retry[RequestT, ResultT]:
     """The retry policy of an operation. This base class resends the request and reports the last response unchanged."""
 
     def next_request(self, request: RequestT, evidence: Evidence) -> RequestT | None:
@@ -50,7 +47,7 @@ RESEND: Final = Retry[Any, Any]()
 """The policy for a request that is safe to apply twice."""
 
 
-async def change_with_retries(
+async def change_with_retries[RequestT, ResultT](
     attempt: Callable[[RequestT], Awaitable[ResultT]],
     request: RequestT,
     retry: Retry[RequestT, ResultT],

@@ -201,7 +201,7 @@ def _redrive_permission(text: str) -> RedrivePermission:
 def _policy(name: str, text: str, keys: set[str]) -> dict[str, Any]:
     try:
         policy = json.loads(text) if len(text) <= POLICY_LENGTH_MAX else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         policy = None
     if not isinstance(policy, dict) or not policy.keys() <= keys:
         raise invalid_value(name, text, f"It must be a JSON object with the keys {' and '.join(sorted(keys))}.")

@@ -63,7 +63,7 @@ def subscribed_topics(metadata: bytes) -> frozenset[str] | None:
     try:
         reader.short()
         return frozenset(reader.text() for _ in range(reader.count(_SHORT.size)))
-    except (struct.error, ValueError):
+    except struct.error, ValueError:
         return None
 
 
@@ -77,7 +77,7 @@ def owned_topics(metadata: bytes) -> frozenset[str]:
             reader.text()
         reader.skip_bytes()
         owned = [(reader.text(), reader.ints()) for _ in range(reader.count(_SHORT.size + _INT.size))]
-    except (struct.error, ValueError):
+    except struct.error, ValueError:
         return frozenset()
     return frozenset(topic for topic, partitions in owned if partitions)
 
@@ -91,6 +91,6 @@ def assigned_partitions(assignment: bytes) -> list[tuple[str, int]] | None:
         for _ in range(reader.count(_SHORT.size + _INT.size)):
             topic = reader.text()
             found += [(topic, partition) for partition in reader.ints()]
-    except (struct.error, ValueError):
+    except struct.error, ValueError:
         return None
     return found

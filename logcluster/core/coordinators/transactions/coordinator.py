@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
-from typing import Final, TypeVar
+from typing import Final
 
 from logcluster.core.coordinators.machine import Coordinator, Result
 from logcluster.core.coordinators.transactions.records import (
@@ -64,7 +64,6 @@ REASONS: Final[dict[EndCause, str]] = {
 
 AnyResult = Result[TransactionRecord, None]
 EndResponse = ProducerKey | UncheckedBatches | TransactionAborted
-Item = TypeVar("Item", str, TopicIdPartition, QueuePartitionKey)
 
 
 class TransactionCoordinator(Coordinator[TransactionalId, TransactionRecord]):
@@ -492,7 +491,9 @@ def _listing(entity: TransactionalId, value: IdValue, wall_ms: int) -> Transacti
     return TransactionListing(entity.name, shown.state, shown.producer, shown.began_ms, open_ms)
 
 
-def _with(known: tuple[Item, ...], added: Sequence[Item]) -> tuple[Item, ...]:
+def _with[Item: (str, TopicIdPartition, QueuePartitionKey)](
+    known: tuple[Item, ...], added: Sequence[Item]
+) -> tuple[Item, ...]:
     """All of them, sorted, without doubles; `known` is so already, and may be long."""
     new = {item for item in added if known[(at := bisect_left(known, item)) : at + 1] != (item,)}
     if not new:

@@ -96,7 +96,7 @@ class Fetcher:
         for partition in self.positions:
             try:
                 connection, leader = await self._cluster.leader(*partition)
-            except (ConnectionEnded, Refused):
+            except ConnectionEnded, Refused:
                 continue
             by_leader.setdefault(connection, []).append((partition, leader))
         max_wait_ms = 0 if is_hurrying and self.has_advanced else self._max_wait_ms

@@ -199,7 +199,7 @@ class _PartitionQueue:
                 continue
             try:
                 connection, leader = await producer.cluster.leader(self._topic, self._partition)
-            except (ConnectionEnded, Refused):
+            except ConnectionEnded, Refused:
                 pass
             else:
                 await self._stream(connection, leader)

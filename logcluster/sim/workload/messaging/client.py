@@ -183,7 +183,7 @@ class Sender:
         self._abandoned, self._token = self._token, b""
         response = await self._client.call("Send", request)
         self._token = response.token
-        results: list[Stored | LogClusterError] = list(map(Stored, response.partitions, response.offsets))
+        results: list[Stored | LogClusterError] = list(map(Stored, response.partitions, response.offsets, strict=False))
         for failure in response.failures:
             for index in failure.indexes:
                 results[index] = error_of(failure.error)

@@ -152,7 +152,7 @@ class Device:
             async with asyncio.timeout(CONNECT_TIMEOUT_MS / 1000):
                 endpoint = rng.choice(list(world.nodes.values())).mqtt_endpoint
                 link = await self.process.network.connect(make, endpoint, ssl_context=None)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             return None
         number = self._book.tick()
         if is_clean:

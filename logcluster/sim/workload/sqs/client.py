@@ -87,7 +87,7 @@ class SqsClient:
         try:
             async with asyncio.timeout(patience_ms / 1000):
                 status, document = await (await self._connect()).request(action, parameters)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             self.hang_up()
             self.shared.ledger.count(f"sqs.{action}", "unanswered")
             return Answer(Call(start_ms), {})

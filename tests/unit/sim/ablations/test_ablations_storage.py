@@ -227,7 +227,7 @@ def test_reserve_for_others() -> None:
             else:
                 partition.follow(registration(2), FakeStream())
                 partition.role.append(stamped(0))
-        except (DiskFull, LeaderNotAvailable):
+        except DiskFull, LeaderNotAvailable:
             return True
         return False
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TypeVar
 
 from logcluster.client.admin.rights import CallerFacts
 from logcluster.core.metadata.rights_image import RightsImage
@@ -25,10 +24,10 @@ from logcluster.model.rights import (
 )
 from logcluster.model.rights_checks import canonical_address, check_new_acl, full_principal
 
-Value = TypeVar("Value", AclOperation, ResourceType, PatternType, Permission)
 
-
-def value_of(kind: type[Value], text: str, what: str) -> Value:
+def value_of[Value: (AclOperation, ResourceType, PatternType, Permission)](
+    kind: type[Value], text: str, what: str
+) -> Value:
     """The reverse of `word`."""
     for value in kind:
         if word(value) == text:

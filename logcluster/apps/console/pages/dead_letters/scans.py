@@ -201,7 +201,7 @@ class Scans:
         self._scans.move_to_end(key)
         while len(self._scans) > SCANS_MAX or (len(self._scans) > 1 and self._letter_count() > LETTERS_MAX):
             self._drop(next(iter(self._scans)))
-        task = scan.follow(dict(enumerate(map(range, starts, ends))), self._client, self._scope)
+        task = scan.follow(dict(enumerate(map(range, starts, ends, strict=False))), self._client, self._scope)
         if scan.record_count - scan.read_count <= _WORTH_WAITING_RECORDS_MAX:
             await asyncio.wait([task], timeout=wait_ms / 1000)
         return scan

@@ -60,7 +60,7 @@ async def download_records(ctx: Context, topic: str) -> Response:
     return Download(head, lines, kind, attachment(topic, extension=extension))
 
 
-async def _lines(ctx: Context, topic: str, selection: Selection, kind: ExportFormat) -> AsyncGenerator[bytes, None]:
+async def _lines(ctx: Context, topic: str, selection: Selection, kind: ExportFormat) -> AsyncGenerator[bytes]:
     async with gates_of(ctx).downloads.enter():
         view = await open_view(ctx, topic, selection.partition, with_uncommitted=selection.wanted.with_aborted)
         after, before = ctx.query.text("after"), ctx.query.text("before")
@@ -85,9 +85,7 @@ class Download(Response):
     After a failure, the connection is closed without the final chunk, so that the browser reports a failed download.
     """
 
-    def __init__(
-        self, head: bytes, lines: AsyncGenerator[bytes, None], kind: ExportFormat, headers: dict[str, str]
-    ) -> None:
+    def __init__(self, head: bytes, lines: AsyncGenerator[bytes], kind: ExportFormat, headers: dict[str, str]) -> None:
         self.status_code = 200
         self.media_type = kind.media_type
         self.init_headers(headers)
@@ -118,7 +116,7 @@ class Download(Response):
                 await write(self._failure)
             else:
                 await send({"type": "http.response.body", "body": b""})
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             log.info("the browser abandoned the download %s", printable(scope["path"]))
 
 

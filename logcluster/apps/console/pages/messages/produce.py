@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from starlette.responses import Response
 
@@ -19,8 +19,6 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import MIB, SCHEDULE_AHEAD_MS_MAX
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.model.units import parse_duration_ms
-
-Value = TypeVar("Value")
 
 COPY_SIZE_BYTES_MAX: Final = MIB
 """A larger record may exceed the size limit of a form once the browser has encoded it."""
@@ -97,7 +95,7 @@ def fields_of(record: ConsumerRecord) -> Fields:
     return Fields(list(fields.items()))
 
 
-def _read(form: Fields, name: str, read: Callable[[str, Encoding], Value]) -> Value:
+def _read[Value](form: Fields, name: str, read: Callable[[str, Encoding], Value]) -> Value:
     encoding = cast("Encoding", form.choice(f"{name}_format", ["text", "crlf", "base64"]))
     try:
         return read(form.raw(name), encoding)

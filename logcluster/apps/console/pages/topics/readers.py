@@ -72,7 +72,7 @@ async def current_readers(ctx: Context, topic: TopicFacts) -> Readers:
     async def check_group(name: str) -> None:
         try:
             [group] = await admin.groups.describe(name)
-        except (GroupIdNotFound, TopicAuthorizationFailed):
+        except GroupIdNotFound, TopicAuthorizationFailed:
             return
         except GroupAuthorizationFailed:
             found.is_complete = False

@@ -164,7 +164,7 @@ def _tiering(before: TopicConfig, after: TopicConfig) -> Iterator[str]:
         )
     elif _uploads(before) and not _uploads(after):
         yield "Uploads pause. New records stay on the brokers' disks beyond local retention, and can fill them."
-    age_ms, size_bytes = map(_if_tighter, _local_limits(before), _local_limits(after))
+    age_ms, size_bytes = map(_if_tighter, _local_limits(before), _local_limits(after), strict=False)
     if age_ms is not None:
         yield f"Uploaded records older than {duration_text(age_ms)} leave the brokers' disks."
     if size_bytes is not None:
