@@ -3,8 +3,8 @@
 # The image runs a node by default, or any other command: `docker run --rm logcluster:0.15.0 topic ls --bootstrap ...`.
 #
 # For reproducible builds, pin the base image by digest:
-#   --build-arg BASE_IMAGE=python:3.13-slim-bookworm@sha256:...
-ARG BASE_IMAGE=python:3.13-slim-bookworm
+#   --build-arg BASE_IMAGE=python:3.14-slim-bookworm@sha256:...
+ARG BASE_IMAGE=python:3.14-slim-bookworm
 
 FROM ${BASE_IMAGE} AS build
 ENV PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 PYTHONDONTWRITEBYTECODE=1

@@ -28,7 +28,6 @@ from logcluster.sim.lasting.cases import CASES as LASTING_CASES
 from logcluster.sim.run import PARTS
 
 WORKLOADS: Final = tuple(part.replace("_", "-") for part in PARTS)
-NEWEST_PYTHON: Final = "3.14"
 CRASH_SHARDS: Final = 100
 LASTING_SHARDS: Final = 12
 FUZZ_S: Final = 600
@@ -74,7 +73,6 @@ def campaign(root: Path, commit: str) -> list[Part]:
     return [
         Part("gate/small", [_step("scripts/test")], 11, read=readers.gate_results),
         Part("gate/medium", [_step("scripts/test --medium")], 18, read=readers.gate_results),
-        _newest_python(),
         *_tests(files),
         *(dataclasses.replace(part, steps=[BUILD, *part.steps]) for part in _compiled(root, files)),
         *_suites(root, files),
@@ -87,18 +85,6 @@ def campaign(root: Path, commit: str) -> list[Part]:
 
 def _step(words: str, *more: str) -> Step:
     return Step([*words.split(), *more])
-
-
-def _newest_python() -> Part:
-    """The small tests run in a clone, which has its own `.venv`."""
-    python, clone = f"{SCRATCH}/python", f"{SCRATCH}/clone"
-    steps = [
-        Step(["scripts/get-python", NEWEST_PYTHON, python], skip_status=3, needs=f"Python {NEWEST_PYTHON}"),
-        _step("git clone --quiet .", clone),
-        _step(f"env PYTHON={python}/bin/python {clone}/scripts/bootstrap"),
-        _step(f"env -u PYTHON TEST_WORKERS=1 {clone}/scripts/test --small"),
-    ]
-    return Part(f"python-{NEWEST_PYTHON}", steps, 17, is_single_core=True, read=readers.gate_results)
 
 
 def _shards(names: Iterable[str], count: int) -> Iterator[tuple[str, list[str]]]:

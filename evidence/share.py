@@ -13,7 +13,6 @@ from evidence.plan import campaign
 
 ALWAYS: Final = (
     "gate/*",
-    "python-*",
     "ablations/*",
     "compiled/build",
     "fuzz-short",

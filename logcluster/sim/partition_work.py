@@ -33,7 +33,9 @@ COSTS_OF_EACH: Final = (
 @contextmanager
 def counted(spend: Spend) -> Iterator[None]:
     """Call `spend` for every piece of work on a partition while the block runs."""
-    costs: list[tuple[object, str, int, Callable[[Any], int]]] = [(*one, _one) for one in COSTS]
+    costs: list[tuple[object, str, int, Callable[[Any], int]]] = [
+        (owner, name, cost, _one) for owner, name, cost in COSTS
+    ]
     costs += COSTS_OF_EACH
     with ExitStack() as stack:
         for owner, name, cost, count in costs:

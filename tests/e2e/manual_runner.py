@@ -38,7 +38,7 @@ from support.manual_pages import blocks, commands
 
 PROMPT = re.compile(r"<exit (\d+)>")
 QUESTIONS = {r"(?i:password[\w '-]*|again): $": "a password for the manual", r"\[y/N\]: $": "y"}
-INSTALLATION = ("python3 -m venv", "pip install")
+INSTALLATION = ("python3 -m venv", "python3.14 -m venv", "pip install")
 SHELL = "import os; os.login_tty(0); os.execvp('bash', ['bash', '--norc', '--noediting'])"
 SILENCE_S_MAX = float(os.environ.get("MANUAL_SILENCE_S", "300"))
 # A program that has just printed is still busy, and boto3 can lose an interrupt or deadlock on it in mid-request.

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
+FILES = ("scripts/bootstrap", ".python-version", "pyproject.toml", "requirements/dev.txt", "requirements/demo.txt")
 INTERPRETER = """#!/bin/sh
 case $* in
   *base_prefix*) echo {name} ;;
@@ -19,11 +20,11 @@ esac
 
 @pytest.fixture
 def checkout(tmp_path):
-    for name in ("scripts/bootstrap", "pyproject.toml", "requirements/dev.txt", "requirements/demo.txt"):
+    for name in FILES:
         (tmp_path / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     (tmp_path / "bin").mkdir()
-    for name in ("python3", "python3.11", "python3.14"):
+    for name in ("python3", "python3.14"):
         install(tmp_path, name)
     return tmp_path
 
@@ -40,8 +41,8 @@ def bootstrap(checkout, python=""):
     return subprocess.check_output([checkout / ".venv/bin/python", "base_prefix"], text=True).strip()
 
 
-@pytest.mark.parametrize(("is_suitable", "expected"), [(True, "python3"), (False, "python3.11")])
-def test_python3_is_preferred_to_a_newer_interpreter(checkout, is_suitable, expected):
+@pytest.mark.parametrize(("is_suitable", "expected"), [(True, "python3"), (False, "python3.14")])
+def test_python3_is_preferred_if_it_has_the_right_version(checkout, is_suitable, expected):
     install(checkout, "python3", is_suitable=is_suitable)
     assert bootstrap(checkout) == expected
 
@@ -55,8 +56,8 @@ def test_only_a_selected_interpreter_replaces_that_of_an_environment(checkout):
 
 
 def test_no_other_interpreter_stands_in_for_a_selected_one(checkout):
-    install(checkout, "python3.11", is_suitable=False)
+    install(checkout, "python3.15", is_suitable=False)
     with pytest.raises(subprocess.CalledProcessError) as caught:
-        bootstrap(checkout, "python3.11")
-    assert b"python3-venv" in caught.value.stderr
+        bootstrap(checkout, "python3.15")
+    assert b"install python3.14" in caught.value.stderr
     assert not (checkout / ".venv").exists()

@@ -68,7 +68,7 @@ def test_another_commit_gets_other_seeds(plan: list[Part]) -> None:
 def test_the_full_test_has_every_kind_of_part_and_fits_its_budget(commit: str) -> None:
     full = full_test(ROOT, commit)
     names = [part.name for part in full]
-    assert {"gate/small", "gate/medium", "python-3.14", "compiled/build", "fuzz-short"} <= set(names)
+    assert {"gate/small", "gate/medium", "compiled/build", "fuzz-short"} <= set(names)
     assert ABLATIONS.keys() <= words(full, "ablations").keys()
     assert LASTING_CASES.keys() <= words(full, "lasting").keys()
     for kind in SHARES:

@@ -1,17 +1,16 @@
-"""The package allows aiokafka 0.12, which cannot follow Kafka. That must not affect a standby of logcluster."""
+"""The package allows kafka-python 2, which cannot follow Kafka. That must not affect a standby of logcluster."""
 
 import subprocess
 import sys
 
-WITH_AIOKAFKA_0_12 = """
+WITH_KAFKA_PYTHON_2 = """
 import asyncio
+import sys
 from importlib import metadata
 
-import aiokafka.protocol.api
-
 installed = metadata.version
-metadata.version = lambda name: {"aiokafka": "0.12.0", "kafka-python": "3.0.12"}.get(name) or installed(name)
-vars(aiokafka.protocol.api).pop("RequestHeader_v2", None)
+metadata.version = lambda name: "2.2.0" if name == "kafka-python" else installed(name)
+sys.modules["kafka"] = None
 
 from logcluster.apps.standby.kafka import is_kafka, open_kafka_source
 from logcluster.model.errors import InvalidConfig
@@ -24,9 +23,9 @@ except InvalidConfig as error:
 """
 
 
-def test_an_old_aiokafka_is_reported_instead_of_failing_an_import():
-    finished = subprocess.run([sys.executable, "-c", WITH_AIOKAFKA_0_12], capture_output=True, text=True, check=False)
+def test_an_old_kafka_python_is_reported_instead_of_failing_an_import():
+    finished = subprocess.run([sys.executable, "-c", WITH_KAFKA_PYTHON_2], capture_output=True, text=True, check=False)
     assert finished.stdout.splitlines() == [
         "False",
-        "following Kafka requires aiokafka 0.13 or later, but 0.12.0 is installed",
+        "following Kafka requires kafka-python 3.0.12 or later, but 2.2.0 is installed",
     ], finished.stderr

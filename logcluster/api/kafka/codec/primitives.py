@@ -95,15 +95,15 @@ class Reader:
         length: int
         position = self.position
         if self.is_flexible:
-            length: int = self.data[position]
+            length = self.data[position]
             if length < 0x80:
                 self.position = position + 1
             else:
                 length, self.position = read_unsigned(self.data, position)
             return length - 1
         self.position = position + layout.size
-        length = layout.unpack_from(self.data, position)[0]
-        return length
+        fixed_length: int = layout.unpack_from(self.data, position)[0]
+        return fixed_length
 
     def _take(self, size_bytes: int) -> memoryview:
         end = self.position + size_bytes

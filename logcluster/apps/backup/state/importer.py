@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, cast
 
 from logcluster.apps.backup.state.sections import Pair
 from logcluster.client.connections import call
@@ -122,11 +122,10 @@ class Importer:
 
     async def _call(self, broker_id: int | None, request: pb.ImportStateRequest) -> pb.ImportStateResponse:
         connections = self._context.connections
-        response: pb.ImportStateResponse
         if broker_id is None:
-            response = await connections.ask_any(
+            response: object = await connections.ask_any(
                 lambda stubs: stubs.backup_state.ImportState, request, timeout_ms=TIMEOUT_MS, attempt_ms=ATTEMPT_MS
             )
         else:
             response = await call(connections.stubs(broker_id).backup_state.ImportState, request, timeout_ms=ATTEMPT_MS)
-        return response
+        return cast("pb.ImportStateResponse", response)

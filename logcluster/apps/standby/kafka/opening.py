@@ -49,7 +49,6 @@ async def open_kafka_source(
     bootstrap = _endpoints(address)
     security = load_security(Path(config_path)) if config_path else Security()
     require_release("following Kafka", "kafka-python", "3.0.12")
-    require_release("following Kafka", "aiokafka", "0.13")
     from logcluster.apps.standby.kafka.cluster import KafkaCluster
     from logcluster.apps.standby.kafka.source import KafkaSource
 
@@ -60,7 +59,6 @@ async def open_kafka_source(
 async def is_kafka(address: str) -> bool:
     """Whether one of the addresses answers Kafka's protocol. A listener with TLS is not recognized."""
     with suppress(InvalidConfig):
-        require_release("probing", "aiokafka", "0.13")
         from logcluster.apps.standby.kafka.connection import Connections
 
         async with aclosing(Connections(Security(), timeout_ms=_PROBE_TIMEOUT_MS)) as connections:

@@ -42,10 +42,9 @@ class Codec:
 
 instance, bound, decorated = Worker(), functools.partial(with_database, None), functools.cache(typed)
 """
-LAZY = pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are lazy since Python 3.14")
 
 
-@pytest.fixture(params=["from __future__ import annotations", pytest.param("", marks=LAZY)], ids=["strings", "lazy"])
+@pytest.fixture(params=["from __future__ import annotations", ""], ids=["strings", "lazy"])
 def tasks(request, monkeypatch):
     module = ModuleType("annotated_tasks")
     monkeypatch.setitem(sys.modules, module.__name__, module)
