@@ -66,8 +66,9 @@ class OidcTokens:
             raise AuthenticationFailed("the token must be signed with an asymmetric algorithm (RS, PS, ES or EdDSA)")
         for key in await self._keys.find(key_id, algorithm):
             try:
+                bound = jwt.Key.load(key.key, algorithm)
                 jwt.PyJWS().decode(
-                    token, key.key, algorithms=sorted(key.algorithms), options={"enforce_minimum_key_length": True}
+                    token, bound, algorithms=sorted(key.algorithms), options={"enforce_minimum_key_length": True}
                 )
             except jwt.PyJWTError, ValueError, TypeError:
                 continue

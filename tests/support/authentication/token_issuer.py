@@ -82,7 +82,7 @@ class Issuer:
         now_s = time.time() if now_s is None else now_s
         said = {"iss": self.url, "aud": AUDIENCE, "sub": "alice", "exp": int(now_s) + 3600} | claims
         said = {name: value for name, value in said.items() if value is not None}
-        return jwt.encode(said, self.keys[key], algorithm=algorithm, headers={"kid": key})
+        return jwt.encode(said, jwt.Key.load(self.keys[key], algorithm), algorithm=algorithm, headers={"kid": key})
 
     def __enter__(self) -> Issuer:
         self._thread = threading.Thread(target=self._server.serve_forever, kwargs={"poll_interval": 0.02})

@@ -463,7 +463,7 @@ async def test_a_span_processor_that_fails_harms_no_record(
     async with cluster.client(traces=True) as client, client.producer() as producer:
         for offset in range(3):
             assert (await producer.send("t", b"v")).offset == offset
-    assert caplog.text.count("a span could not be ended") == 3
+    assert [record.exc_info[0] for record in caplog.records] == [ZeroDivisionError] * 3
 
 
 # Off, and missing.

@@ -39,7 +39,7 @@ FOREIGN = {
     "snappy raw": (Compression.SNAPPY, bytes(cramjam.snappy.compress_raw(TEXT))),
     "snappy aiokafka": (Compression.SNAPPY, aiokafka_codec.snappy_encode(TEXT)),
     "snappy large blocks": (Compression.SNAPPY, aiokafka_codec.snappy_encode(TEXT, xerial_blocksize=100_000)),
-    "lz4 aiokafka": (Compression.LZ4, aiokafka_codec.lz4_encode(TEXT)),
+    "lz4 aiokafka": (Compression.LZ4, bytes(aiokafka_codec.lz4_encode(TEXT))),
     "lz4 linked, checksummed, no size": (
         Compression.LZ4,
         lz4.frame.compress(TEXT, block_linked=True, content_checksum=True, block_checksum=True, store_size=False),
@@ -115,7 +115,7 @@ def test_a_bomb_in_a_later_stream_is_not_built(codec: Compression) -> None:
 def test_other_readers_read_our_streams() -> None:
     assert gzip.decompress(compress(Compression.GZIP, TEXT)) == TEXT
     assert aiokafka_codec.snappy_decode(compress(Compression.SNAPPY, TEXT)) == TEXT
-    assert aiokafka_codec.lz4_decode(compress(Compression.LZ4, TEXT)) == TEXT
+    assert bytes(aiokafka_codec.lz4_decode(compress(Compression.LZ4, TEXT))) == TEXT
     assert aiokafka_codec.zstd_decode(compress(Compression.ZSTD, TEXT)) == TEXT
 
 
