@@ -35,11 +35,18 @@ async def read_letters(client: Client, topic: str, count: int) -> list[ConsumerR
     return found
 
 
+@pytest_asyncio.fixture(loop_scope="module")
+async def own_cluster() -> AsyncIterator[Cluster]:
+    """A broker that keeps restarting is marked as impaired, for twice as long each time."""
+    async with Cluster(brokers=3) as running:
+        yield running
+
+
 @pytest.mark.parametrize("moment", ["stored", "sent", "finished"])
 async def test_a_job_that_always_fails_is_one_letter_although_its_leader_dies(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, moment: str
+    own_cluster: Cluster, monkeypatch: pytest.MonkeyPatch, moment: str
 ) -> None:
-    armed, topic, group = 2, f"jobs-{moment}", f"workers-{moment}"
+    cluster, armed, topic, group = own_cluster, 2, f"jobs-{moment}", f"workers-{moment}"
     await cluster.stop(armed)
     monkeypatch.setenv(ENVIRONMENT_VARIABLE, f"queue.dead_letters.{moment}=crash@1")
     await cluster.start(armed)
