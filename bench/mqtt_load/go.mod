@@ -1,3 +1,3 @@
 module mqttload
 
-go 1.21
+go 1.27.0

@@ -55,13 +55,11 @@ func forEach(count, workers int, work func(number int)) {
 	var next atomic.Int64
 	var group sync.WaitGroup
 	for worker := 0; worker < min(count, workers); worker++ {
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			for number := int(next.Add(1)) - 1; number < count; number = int(next.Add(1)) - 1 {
 				work(number)
 			}
-		}()
+		})
 	}
 	group.Wait()
 }

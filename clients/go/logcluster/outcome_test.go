@@ -23,7 +23,7 @@ func ExampleRunJob() {
 		return err
 	}
 	for _, value := range []int{-1, 0, 3} {
-		outcome := logcluster.RunJob(ctx, handler, logcluster.Job[int]{Message: logcluster.Message[int]{Value: value}})
+		outcome := logcluster.RunJob(ctx, handler, logcluster.Job[int]{Value: value})
 		fmt.Printf("%s %q %v", outcome.Action, outcome.Reason, outcome.Delay)
 		for _, square := range must(logcluster.OutputsTo(outcome, "squares", logcluster.JSON[int]())) {
 			fmt.Print(" ", square.Value)

@@ -68,10 +68,10 @@ func Work[T any](ctx context.Context, client *Client, codec Codec[T], config Wor
 		Id: rand.Text(), Process: processName(), Concurrency: int32(w.slots.concurrency), TimeLimitMs: config.TimeLimit.Milliseconds(),
 	}
 	w.handle = func(l *lease) error {
-		job := &Job[T]{DeliveryCount: int(l.DeliveryCount), queue: l, Message: Message[T]{
+		job := &Job[T]{DeliveryCount: int(l.DeliveryCount), queue: l,
 			Topic: config.Topic, Position: Position{l.Partition, l.Record.GetOffset()}, Key: l.Record.GetKey(), Raw: l.Record.GetValue(),
 			Headers: headersFromProto(l.Record.GetHeaders()), Timestamp: time.UnixMilli(l.Record.GetTimestampMs()),
-		}}
+		}
 		if err := codec.decode(&job.Message); err != nil {
 			return rejection{err}
 		}
