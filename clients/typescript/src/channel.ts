@@ -1,3 +1,5 @@
+import { isIP } from "node:net";
+import type { ConnectionOptions } from "node:tls";
 import * as grpc from "@grpc/grpc-js";
 import type { Endpoint } from "./addresses.js";
 import { onAbort } from "./async.js";
@@ -54,6 +56,7 @@ function destroyingSockets(base: grpc.ChannelCredentials, signal: AbortSignal): 
   const credentials: grpc.ChannelCredentials = Object.create(base);
   credentials._createSecureConnector = (...args) => {
     const connector = base._createSecureConnector(...args);
+    omitAddressAsServerName(connector);
     const connect = connector.connect.bind(connector);
     connector.connect = (socket) => {
       const listener = onAbort(signal, () => setImmediate(() => socket.destroy()));
@@ -62,4 +65,10 @@ function destroyingSockets(base: grpc.ChannelCredentials, signal: AbortSignal): 
     return connector;
   };
   return credentials;
+}
+
+/** grpc-js sends an IP address as the TLS server name, which Node.js refuses. The certificate must still match `host`. */
+function omitAddressAsServerName(connector: object): void {
+  const { connectionOptions: options } = connector as { connectionOptions?: ConnectionOptions };
+  if (options?.servername && isIP(options.servername)) delete options.servername;
 }
