@@ -1,28 +1,11 @@
-/** JSON that keeps every digit of an integer. Node.js 20 has neither `JSON.rawJSON` nor a reviver's source text. */
+/** JSON that keeps every digit of an integer. */
 
-import { randomUUID } from "node:crypto";
-
-/** Starts the strings that stand in for large integers while the built-in functions run. */
-const MARK = randomUUID();
-const MARKED = new RegExp(`"${MARK}([^"]+)"`, "g");
+/** A reviver or a replacer is slow, so only text that matches gets one. */
 const LONG_NUMBER = /(?<![\d.])\d{16}/;
-/** A pattern for whole strings would overflow the stack on one with millions of escapes. */
-const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.eE+-]*/g;
 
 /** Like `JSON.parse`, but an integer outside the safe range of `number` becomes a `bigint`. */
 export function parseJson(text: string): unknown {
-  const value: unknown = JSON.parse(text);
-  if (!LONG_NUMBER.test(text)) return value;
-  let isInString = false;
-  const marked = text.replace(ESCAPE_QUOTE_OR_NUMBER, (token) => {
-    if (token === '"') isInString = !isInString;
-    const isLarge = !isInString && /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
-    return isLarge ? `"${MARK}${token}"` : token;
-  });
-  if (marked === text) return value;
-  return JSON.parse(marked, (_, item: unknown) =>
-    typeof item === "string" && item.startsWith(MARK) ? BigInt(item.slice(MARK.length)) : item,
-  );
+  return JSON.parse(text, LONG_NUMBER.test(text) ? readLargeInteger : undefined);
 }
 
 /** Like `JSON.stringify`, but it writes a `bigint`, and the exact value of a large `number`. */
@@ -33,12 +16,16 @@ export function stringifyJson(value: unknown): string {
   } catch {
     // The value has a bigint. Any other error is thrown again below.
   }
-  return JSON.stringify(value, markLargeInteger).replace(MARKED, "$1");
+  return JSON.stringify(value, writeLargeInteger);
 }
 
-function markLargeInteger(_key: string, item: unknown): unknown {
-  if (typeof item === "bigint") return MARK + item;
+function readLargeInteger(_key: string, item: unknown, { source = "" }: { source?: string }): unknown {
+  return typeof item === "number" && !Number.isSafeInteger(item) && /^-?\d+$/.test(source) ? BigInt(source) : item;
+}
+
+function writeLargeInteger(_key: string, item: unknown): unknown {
+  if (typeof item === "bigint") return JSON.rawJSON(`${item}`);
   if (typeof item !== "number" || !Number.isInteger(item) || Number.isSafeInteger(item)) return item;
   // JSON.stringify pads with zeros, so that 2 ** 60 would reach an int64 as another number.
-  return MARK + (Math.abs(item) < 2 ** 64 ? BigInt(item) : item.toExponential());
+  return JSON.rawJSON(Math.abs(item) < 2 ** 64 ? `${BigInt(item)}` : item.toExponential());
 }

@@ -1,3 +1,5 @@
+import { crc32 } from "node:zlib";
+
 /** Returns a non-negative number, whose remainder by the partition count is the key's partition. */
 export type KeyHash = (key: Uint8Array) => number;
 
@@ -16,18 +18,6 @@ function murmur2(key: Uint8Array): number {
   }
   hash = Math.imul(hash ^ (hash >>> 13), MULTIPLIER);
   return (hash ^ (hash >>> 15)) & 0x7fffffff;
-}
-
-/** `zlib.crc32` would require Node.js 20.15. */
-const CRC_TABLE = Int32Array.from({ length: 256 }, (_, value) => {
-  for (let bit = 0; bit < 8; bit++) value = value & 1 ? 0xedb88320 ^ (value >>> 1) : value >>> 1;
-  return value;
-});
-
-function crc32(key: Uint8Array): number {
-  let crc = -1;
-  for (const byte of key) crc = CRC_TABLE[(crc ^ byte) & 255]! ^ (crc >>> 8);
-  return ~crc >>> 0;
 }
 
 function fnv1a(key: Uint8Array): number {

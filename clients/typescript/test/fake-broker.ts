@@ -27,9 +27,7 @@ export async function eventually(predicate: () => unknown): Promise<void> {
 
 /** A promise that the test ends. */
 export function gate() {
-  let open!: () => void;
-  let fail!: (error: unknown) => void;
-  const opened = new Promise<void>((resolve, reject) => ([open, fail] = [resolve, reject]));
+  const { promise: opened, resolve: open, reject: fail } = Promise.withResolvers<void>();
   return { opened, open, fail };
 }
 
