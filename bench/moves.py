@@ -1,6 +1,6 @@
 """Measures partition moves on logcluster and Apache Kafka. Prints JSON on stdout and a table on stderr.
 
-    python -m bench.moves                          # 5 GB; Maven fetches Kafka; needs Java 17 and 4 x 5 GB of disk
+    python -m bench.moves                          # 5 GB; Maven fetches Kafka; needs Java 25 and 4 x 5 GB of disk
     python -m bench.moves --gigabytes 0.2 --kafka DIRECTORY
 
 Both clusters have three brokers on this machine, and a topic of six partitions with one replica each. In each round,

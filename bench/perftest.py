@@ -2,7 +2,7 @@
 
     python bench/perftest.py --rabbitmq PREFIX
 
-PREFIX is as for bench/worker.py; without it, only logcluster is measured. Needs Java 17, and Maven to fetch PerfTest.
+PREFIX is as for bench/worker.py; without it, only logcluster is measured. Needs Java 25, and Maven to fetch PerfTest.
 Both clusters have three nodes on loopback. Each round starts them anew, one after the other, and measures:
 
 - Throughput: PerfTest with one producer, one consumer and one queue; persistent messages, 100 unconfirmed at most, and

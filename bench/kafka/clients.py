@@ -6,7 +6,7 @@ Both clusters are there all the time, so that a machine that is busy with someth
 
 librdkafka (confluent-kafka) and the Java client's own performance tools write and read records of 100 bytes, with equal
 settings: three replicas, `acks=all`, nobody waits for the disk. Rates are per second of wall time; `processor_us` is
-what the three brokers take for one record, `client_us` what the client takes. Needs Java 17 and Maven, see `run.py`.
+what the three brokers take for one record, `client_us` what the client takes. Needs Java 25 and Maven, see `run.py`.
 
 Everything is read once before a read counts, because Java compiles what runs often. confluent-kafka makes a Python
 object of each record that it reads, which takes longer than all the rest. So `kcat`, which is librdkafka and little

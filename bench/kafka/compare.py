@@ -1,6 +1,6 @@
 """Compares logcluster and Apache Kafka, each with its own clients. Prints JSON on stdout and a table on stderr.
 
-    python -m bench.kafka.compare --kafka DIRECTORY > figures.json     # an unpacked Apache Kafka 4.4; needs Java 17
+    python -m bench.kafka.compare --kafka DIRECTORY > figures.json     # an unpacked Apache Kafka 4.4; needs Java 25
     python -m bench.kafka.compare > figures.json                       # Maven fetches it
     python -m bench.kafka.compare --table figures.json                 # print the table again
     python -m bench.kafka.compare --line figures.json                  # print a short summary

@@ -2,7 +2,7 @@
 
 python bench/kafka/run.py [--flush] [--program TransactionFigures]
 
-Needs Java 17 and Maven, which fetches Apache Kafka into a temporary directory, or into the one that --directory names,
+Needs Java 25 and Maven, which fetches Apache Kafka into a temporary directory, or into the one that --directory names,
 to be used again. The brokers are started as our test clusters are: three processes on loopback, controllers included.
 """
 

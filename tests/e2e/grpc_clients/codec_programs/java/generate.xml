@@ -5,16 +5,16 @@
   <artifactId>generate</artifactId>
   <version>1</version>
   <dependencies>
-    <dependency><groupId>com.google.protobuf</groupId><artifactId>protobuf-java</artifactId><version>4.36.2</version></dependency>
+    <dependency><groupId>com.google.protobuf</groupId><artifactId>protobuf-java</artifactId><version>4.37.1</version></dependency>
   </dependencies>
   <build>
     <plugins>
       <plugin>
         <groupId>io.github.ascopes</groupId>
         <artifactId>protobuf-maven-plugin</artifactId>
-        <version>3.10.3</version>
+        <version>5.1.14</version>
         <configuration>
-          <protocVersion>4.36.2</protocVersion>
+          <protoc>4.37.1</protoc>
           <sourceDirectories><sourceDirectory>${project.basedir}/../proto</sourceDirectory></sourceDirectories>
           <outputDirectory>${project.basedir}/src/main/java</outputDirectory>
         </configuration>

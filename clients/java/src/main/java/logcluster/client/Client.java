@@ -186,11 +186,10 @@ public final class Client implements AutoCloseable {
     all(Worker.class).forEach(each -> each.stop());
     all(Subscription.class).forEach(each -> each.stop());
     if (opened.contains(Threads.CALLER.get())) {
-      Threads.POOL.execute(
-          () -> {
-            shutDown(limit);
-            failures.stream().limit(1).forEach(e -> LOG.log(WARNING, "Cannot close cleanly", e));
-          });
+      Threads.POOL.execute(() -> {
+        shutDown(limit);
+        failures.stream().limit(1).forEach(e -> LOG.log(WARNING, "Cannot close cleanly", e));
+      });
       return;
     }
     shutDown(limit);

@@ -310,7 +310,7 @@ final class Lanes {
   }
 
   private long nanosLeft(Batch batch) {
-    return nanosLeft(batch.lane, batch.records.get(batch.records.size() - 1));
+    return nanosLeft(batch.lane, batch.records.getLast());
   }
 
   private long nanosLeft(Lane lane, Pending pending) {

@@ -34,10 +34,9 @@ public record Propagator(
     }
     var headers = new LinkedHashMap<String, String>();
     inject.accept(headers);
-    headers.forEach(
-        (name, text) ->
-            record.addHeaders(
-                Header.newBuilder().setKey(name).setValue(ByteString.copyFrom(text, UTF_8))));
+    headers.forEach((name, text) ->
+        record.addHeaders(
+            Header.newBuilder().setKey(name).setValue(ByteString.copyFrom(text, UTF_8))));
   }
 
   Scope enter(Message<?> message) {

@@ -130,8 +130,7 @@ final class RegistryHttp {
 
   /** At least 1, because 0 means "no limit" to a connection. */
   private static int remainingMs(Deadline deadline) {
-    return (int)
-        Math.min(Math.max(1, deadline.timeRemaining(TimeUnit.MILLISECONDS) + 1), Integer.MAX_VALUE);
+    return Math.clamp(deadline.timeRemaining(TimeUnit.MILLISECONDS) + 1, 1, Integer.MAX_VALUE);
   }
 
   /** Throws an {@code IOException} if another attempt may succeed. */

@@ -103,7 +103,7 @@ final class Retry {
       Client.LOG.log(WARNING, "Retrying after {0}", error.getMessage());
     }
     boolean isLoad = Failure.OVERLOADED.is(error);
-    backoffMs = isLoad ? Math.max(100, Math.min(backoffMs, 4_000)) : Math.min(backoffMs, 200);
+    backoffMs = isLoad ? Math.clamp(backoffMs, 100, 4_000) : Math.min(backoffMs, 200);
     long pauseMs = ThreadLocalRandom.current().nextLong(backoffMs / 2, backoffMs + 1);
     backoffMs *= 2;
     return Math.max(pauseMs, Long.parseLong(error.facts().getOrDefault("retry_after_ms", "0")));

@@ -53,7 +53,7 @@ final class Settler {
 
   /** If a broker hangs, a lease must leave time to ask another. */
   void setLease(long leaseMs) {
-    attemptMs = Math.max(500, Math.min(leaseMs / 3, Retry.ATTEMPT_MS));
+    attemptMs = Math.clamp(leaseMs / 3, 500, Retry.ATTEMPT_MS);
   }
 
   /** The future is completed without any lock. */

@@ -254,7 +254,7 @@ public final class Worker<T> extends Resource {
         receives == 0
             ? idle > 0 || isWorthACall
             : receives < MAX_RECEIVES && hasBacklog && ahead > 0 && isWorthACall;
-    return isDue ? Math.max(0, Math.min(missing, MAX_RECORDS)) : 0;
+    return isDue ? Math.clamp(missing, 0, MAX_RECORDS) : 0;
   }
 
   private void poll(int maxRecords) {

@@ -72,11 +72,10 @@ public final class Driver {
 
     Object call(Callable<Object> action) throws Exception {
       var task = new FutureTask<>(action);
-      steps.add(
-          () -> {
-            task.run();
-            return true;
-          });
+      steps.add(() -> {
+        task.run();
+        return true;
+      });
       try {
         return task.get();
       } catch (ExecutionException e) {
@@ -86,15 +85,12 @@ public final class Driver {
 
     void finish(JsonNode request) {
       String failure = request.path("fail").textValue();
-      steps.add(
-          () -> {
-            if (failure == null) {
-              return false;
-            }
-            throw request.path("raise").asBoolean()
-                ? new BadAddress(failure)
-                : new Exception(failure);
-          });
+      steps.add(() -> {
+        if (failure == null) {
+          return false;
+        }
+        throw request.path("raise").asBoolean() ? new BadAddress(failure) : new Exception(failure);
+      });
     }
   }
 

@@ -109,14 +109,12 @@ class CodecTest {
     Path file = Files.writeString(folder.resolve("password"), "old \r\n");
     var logins = new CopyOnWriteArrayList<String>();
     String working =
-        serve(
-            exchange -> {
-              String login = exchange.getRequestHeaders().getFirst("Authorization").split(" ")[1];
-              logins.add(new String(Base64.getDecoder().decode(login), UTF_8));
-              Files.writeString(file, "new");
-              respond(
-                  exchange, logins.size() == 1 ? 503 : 200, "{\"id\":7,\"schemaType\":\"JSON\"}");
-            });
+        serve(exchange -> {
+          String login = exchange.getRequestHeaders().getFirst("Authorization").split(" ")[1];
+          logins.add(new String(Base64.getDecoder().decode(login), UTF_8));
+          Files.writeString(file, "new");
+          respond(exchange, logins.size() == 1 ? 503 : 200, "{\"id\":7,\"schemaType\":\"JSON\"}");
+        });
     var registry =
         new SchemaRegistry(
             working + "/, " + serve(exchange -> {}),

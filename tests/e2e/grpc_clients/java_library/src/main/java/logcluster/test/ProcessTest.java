@@ -248,17 +248,16 @@ class ProcessTest extends FakeStream {
     var out = failingProducer();
     var allOpen = new CompletableFuture<Void>();
     processing =
-        background(
-            () ->
-                subscription.process(
-                    message -> {
-                      if (message.offset() == 0) {
-                        allOpen.get();
-                        out.send(null, value);
-                      }
-                      hold(message.offset());
-                    },
-                    o -> o.concurrency(2)));
+        background(() ->
+            subscription.process(
+                message -> {
+                  if (message.offset() == 0) {
+                    allOpen.get();
+                    out.send(null, value);
+                  }
+                  hold(message.offset());
+                },
+                o -> o.concurrency(2)));
     deliver(keys);
     assertStarts(1L);
     allOpen.complete(null);

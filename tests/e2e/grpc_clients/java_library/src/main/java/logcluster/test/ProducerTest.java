@@ -252,12 +252,11 @@ class ProducerTest extends FakeBroker {
     var callback =
         producer
             .send(null, VALUE)
-            .thenRun(
-                () -> {
-                  producer.send(null, VALUE);
-                  assertThrows(IllegalStateException.class, producer::flush);
-                  client.close();
-                });
+            .thenRun(() -> {
+              producer.send(null, VALUE);
+              assertThrows(IllegalStateException.class, producer::flush);
+              client.close();
+            });
     var first = take(getSendBatchesMethod());
     for (int i = 0; i < 8; i++) {
       producer.send(null, new byte[2 << 20]);
@@ -271,13 +270,12 @@ class ProducerTest extends FakeBroker {
     var gate = new CompletableFuture<Void>();
     producer.send(null, VALUE).thenRun(gate::join);
     var closing =
-        async(
-            () -> {
-              Thread.currentThread().interrupt();
-              assertThrows(CancellationException.class, producer::flush);
-              client.close();
-              return Thread.interrupted();
-            });
+        async(() -> {
+          Thread.currentThread().interrupt();
+          assertThrows(CancellationException.class, producer::flush);
+          client.close();
+          return Thread.interrupted();
+        });
     take(getSendBatchesMethod()).reply(stored(0));
     assertWaiting(closing);
     gate.complete(null);

@@ -59,13 +59,12 @@ class VectorsTest extends FakeBroker {
 
   private static Outgoing<byte[]> outgoing(Record record) {
     return new Outgoing<>(null, record.hasValue() ? record.getValue().toByteArray() : null)
-        .with(
-            fields -> {
-              fields.setTimestampMs(record.getTimestampMs()).addAllHeaders(record.getHeadersList());
-              if (record.hasKey()) {
-                fields.setKey(record.getKey());
-              }
-            });
+        .with(fields -> {
+          fields.setTimestampMs(record.getTimestampMs()).addAllHeaders(record.getHeadersList());
+          if (record.hasKey()) {
+            fields.setKey(record.getKey());
+          }
+        });
   }
 
   @Test
