@@ -7,7 +7,7 @@ import urllib.request
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
-from urllib.error import URLError
+from urllib.error import HTTPError, URLError
 
 import pytest
 from platform_support import COMPACTING, running, wait_until, was_compacted
@@ -53,8 +53,11 @@ class Rest:
         try:
             with urllib.request.urlopen(request, timeout=30) as answer:
                 return json.load(answer)
+        except HTTPError as refusal:
+            refusal.close()
         except URLError, ConnectionError, TimeoutError:
-            return None
+            pass
+        return None
 
 
 def add_lines(path: Path, numbers: Iterable[int]) -> None:

@@ -1,6 +1,6 @@
 """Compares the codecs of record batches by CPU time and size.
 
-python -m bench.compression [--cluster]
+python -m bench.codecs_compared [--cluster]
 
 Faster implementations of gzip are included if they are installed: `pip install isal zlib-ng`.
 """
