@@ -405,11 +405,17 @@ class Connections:
         timeouts = Backoff(attempt_ms_first, max(_ATTEMPT_MS_MAX, attempt_ms_first))
         refusal: LogClusterError | None = None
 
-        async def ask(left_ms: int) -> Response:
+        def note(error: LogClusterError) -> None:
             nonlocal refusal
+            if is_refused_password(error):
+                refusal = error
+            if on_failure is not None:
+                on_failure(error)
+
+        async def ask(left_ms: int) -> Response:
             try:
                 return await self._ask_round(
-                    method, request, timeout_ms=left_ms, attempt_ms=timeouts.next_ms(), on_failure=on_failure
+                    method, request, timeout_ms=left_ms, attempt_ms=timeouts.next_ms(), on_failure=note
                 )
             except LogClusterError as error:
                 if after_round is not None:
@@ -418,7 +424,6 @@ class Connections:
                     raise RequestTimedOut(
                         f"{error.message}; before that: {refusal.message}", hint=refusal.hint
                     ) from error
-                refusal = error if is_refused_password(error) else None
                 raise
 
         return await retry(
