@@ -48,10 +48,7 @@ def serve_and_fail(plan: NodePlan) -> str:
 
 def test_port_in_use_is_named(tmp_path: Path) -> None:
     plan = write_node(tmp_path)
-    with socket.socket() as listener:
-        listener.bind((plan.host, plan.ports.grpc))
-        listener.listen()
-
+    with socket.create_server((plan.host, plan.ports.grpc)):
         said = serve_and_fail(plan)
 
     assert str(plan.ports.grpc) in said
@@ -62,10 +59,7 @@ def test_port_in_use_is_named(tmp_path: Path) -> None:
 def test_other_listeners_in_use_are_named(tmp_path: Path, listener_name: str) -> None:
     plan = write_node(tmp_path)
     port = getattr(plan.ports, listener_name)
-    with socket.socket() as listener:
-        listener.bind((plan.host, port))
-        listener.listen()
-
+    with socket.create_server((plan.host, port)):
         said = serve_and_fail(plan)
 
     assert str(port) in said

@@ -61,9 +61,7 @@ def test_all_mistakes_are_named_at_once(node: NodePlan, tmp_path: Path, monkeypa
 
     monkeypatch.setattr(socket, "getaddrinfo", without_network)
     identify_directory_of(node, cluster_id="another", node_id=0)
-    with socket.socket() as listening:
-        listening.bind((node.host, node.ports.http))
-        listening.listen()
+    with socket.create_server((node.host, node.ports.http)):
         exit_code, told = check(
             node,
             "--set=brokker.rack=a",
@@ -100,11 +98,8 @@ def test_directory_of_another_node_is_a_mistake(node: NodePlan) -> None:
 
 def test_ports_of_the_node_that_runs_are_no_mistake(node: NodePlan) -> None:
     identify_directory_of(node, cluster_id="c", node_id=0)
-    with (node.data_directory / "lock").open("w") as lock, socket.socket() as listening:
+    with (node.data_directory / "lock").open("w") as lock, socket.create_server((node.host, node.ports.grpc)):
         fcntl.flock(lock, fcntl.LOCK_EX)
-        listening.bind((node.host, node.ports.grpc))
-        listening.listen()
-
         exit_code, told = check(node)
 
     assert (exit_code, mistakes(told)) == (0, [])
@@ -143,9 +138,7 @@ def test_each_of_several_processes_is_looked_at(node: NodePlan) -> None:
     ports = [f"--set=listeners.{key}={first + number}" for number, key in enumerate(("grpc_port", "lane_port"))]
     ports += [f"--set=listeners.http_port={first + 2}", "--set=listeners.kafka_port=0", "--set=node.processes=2"]
     assert check(node, *ports)[0] == 0
-    with socket.socket() as listening:
-        listening.bind((node.host, taken.grpc))
-        listening.listen()
+    with socket.create_server((node.host, taken.grpc)):
         exit_code, told = check(node, *ports)
     assert exit_code == 2
     assert [f"{node.host}:{taken.grpc} is in use" in found for found in mistakes(told)] == [True]

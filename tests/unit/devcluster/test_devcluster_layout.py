@@ -52,10 +52,7 @@ def test_free_ports_are_distinct_and_outside_the_range_of_outgoing_connections()
 def test_free_ports_leave_out_a_port_somebody_listens_on(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("logcluster.devcluster.layout.claim_port", lambda host, port: True)
     first = free_ports(1, random.Random(7))[0]
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", first.lane))
-        listener.listen()
-
+    with socket.create_server(("127.0.0.1", first.lane)):
         assert not port_is_free("127.0.0.1", first.lane)
         assert free_ports(1, random.Random(7))[0] != first
 
