@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
 from typing import Any
 
 
@@ -17,8 +16,7 @@ class Readers:
         """The current task requests records."""
         task = asyncio.current_task()
         if task is not None and self._tasks[:1] != [task]:
-            futures = _with_waiters(asyncio.capture_call_graph(task, limit=0))
-            self._tasks = [future for future in futures if isinstance(future, asyncio.Task)]
+            self._tasks = [future for future in _with_waiters(task) if isinstance(future, asyncio.Task)]
 
     def include_current_task(self) -> bool:
         """Whether the current task may be the one that works on the current records.
@@ -28,9 +26,9 @@ class Readers:
         return asyncio.current_task() in self._tasks or all(task.done() for task in self._tasks)
 
 
-def _with_waiters(graph: asyncio.FutureCallGraph | None) -> Iterator[asyncio.Future[Any]]:
-    """A future, and then those that wait for it, directly or not."""
-    if graph is not None:
-        yield graph.future
-        for waiter in graph.awaited_by:
-            yield from _with_waiters(waiter)
+def _with_waiters(task: asyncio.Task[Any]) -> list[asyncio.Future[Any]]:
+    """A task and the futures that wait for it, nearest first. `capture_call_graph` would recurse in a cycle."""
+    futures: list[asyncio.Future[Any]] = [task]
+    for future in futures:
+        futures += [one for one in getattr(future, "_asyncio_awaited_by", None) or () if one not in futures]
+    return futures
