@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import Any
 
 from hypothesis import given, settings, strategies as st
+from kafka.record.default_records import DefaultRecordBatch as KafkaBatch
 
 from logcluster.model.limits import MIB
 from logcluster.record.batch import (
@@ -19,11 +19,6 @@ from logcluster.record.batch import (
 from logcluster.record.builder import BatchBuilder, Record, build_batch
 from logcluster.record.compression import Compression
 from logcluster.record.reference import ReferenceBatch, ReferenceRecord, decode_batch, encode_batch
-
-with warnings.catch_warnings():
-    # kafka-python reads its schemas through a deprecated function of Python 3.11.
-    warnings.simplefilter("ignore", DeprecationWarning)
-    from kafka.record.default_records import DefaultRecordBatch as KafkaBatch
 
 nullable = st.none() | st.binary(max_size=300)
 header_lists = st.lists(st.tuples(st.text(max_size=20), nullable), max_size=4)

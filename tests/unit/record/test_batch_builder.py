@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import Any
 
 import pytest
 from aiokafka.record.default_records import DefaultRecordBatch as AiokafkaBatch
+from kafka.record.default_records import DefaultRecordBatch as KafkaBatch, DefaultRecordBatchBuilder as KafkaBuilder
 
 from logcluster.model.errors import InvalidRecord, InvalidTimestamp, MessageTooLarge
 from logcluster.model.invariants import InvariantViolation
@@ -15,11 +15,6 @@ from logcluster.record import builder as builder_module
 from logcluster.record.batch import decode_records, read_header, validate_batch, validate_records
 from logcluster.record.builder import BatchBuilder, build_batch
 from logcluster.record.compression import Compression
-
-with warnings.catch_warnings():
-    # kafka-python reads its schemas through a deprecated function of Python 3.11.
-    warnings.simplefilter("ignore", DeprecationWarning)
-    from kafka.record.default_records import DefaultRecordBatch as KafkaBatch, DefaultRecordBatchBuilder as KafkaBuilder
 
 RECORDS = [
     (1_700_000_000_000, b"key", b"value" * 50, [("name", b"x"), ("null", None), ("", b"")]),

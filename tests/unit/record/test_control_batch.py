@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import struct
-import warnings
 from collections.abc import Callable
 
 import pytest
 from aiokafka.record.control_record import ABORT_MARKER, COMMIT_MARKER, ControlRecord as AiokafkaControlRecord
+from kafka.record.default_records import DefaultRecordBatch as KafkaBatch
 
 from logcluster.model.errors import CorruptMessage, InvalidRecord
 from logcluster.model.limits import MIB
@@ -15,11 +15,6 @@ from logcluster.record.batch import check_crc, read_header, validate_batch
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlRecord, ControlType, build_control_batch, decode_control, read_marker
 from logcluster.record.reference import ReferenceBatch, ReferenceRecord, decode_batch, encode_batch
-
-with warnings.catch_warnings():
-    # kafka-python reads its schemas through a deprecated function of Python 3.11.
-    warnings.simplefilter("ignore", DeprecationWarning)
-    from kafka.record.default_records import DefaultRecordBatch as KafkaBatch
 
 
 def marker(control_type: ControlType = ControlType.COMMIT) -> bytes:

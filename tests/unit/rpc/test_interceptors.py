@@ -92,7 +92,6 @@ async def test_cancellation_of_something_else_is_answered() -> None:
 
 
 async def test_cancellation_inside_a_nested_group_is_not_lost() -> None:
-    # On Python 3.11 a TaskGroup under `except*` loses its task's cancellation here (python/cpython issue 116720).
     boundary = Boundary()
     entered = asyncio.Event()
 
