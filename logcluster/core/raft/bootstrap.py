@@ -12,6 +12,9 @@ bootstrap voter to have lost its disk.
 
 A voter is bootstrapped when it finds that all have accepted, or hears from a leader. A census request also reports
 what its sender has accepted, but a disk counts as empty only by its response to a request of this process.
+
+A node that has lost its store but kept other data knows that the cluster is not new. It accepts no voters, and responds
+like a bootstrapped voter.
 """
 
 from __future__ import annotations
@@ -63,7 +66,8 @@ def on_census_request(state: ReplicaState, request: CensusRequest, causality_id:
             _ask_soon(state, neighbour)
         _settle(state, census)
         on_deadline(state)
-    response = CensusResponse(term=state.term, boot_id=request.boot_id, voter=state.own_id, voters=_accepted(state))
+    term = 1 if state.term == 0 and _has_lost_history(state) else state.term
+    response = CensusResponse(term=term, boot_id=request.boot_id, voter=state.own_id, voters=_accepted(state))
     state.send_after_durable(request.asker.node_id, response, causality_id)
 
 
@@ -119,6 +123,10 @@ def _accepted(state: ReplicaState) -> tuple[VoterId, ...]:
     return tuple(voter.voter_id for voter in state.voters.current)
 
 
+def _has_lost_history(state: ReplicaState) -> bool:
+    return state.config.has_history and not state.voters.current
+
+
 def _ask(state: ReplicaState, census: BootstrapCheck, node_id: int, neighbour: Neighbour) -> None:
     neighbour.asked_ms = state.now_ms
     request = CensusRequest(
@@ -167,8 +175,8 @@ def _hear_of_empty_disk(state: ReplicaState, neighbour: Neighbour, request: Cens
     accepted = _accepted(state)
     neighbour.empty_directory_id = voter.directory_id
     if not accepted:
-        return
-    if voter not in accepted:
+        neighbour.obstacle = Obstacle.HAS_HISTORY if _has_lost_history(state) else None
+    elif voter not in accepted:
         neighbour.obstacle = Obstacle.OTHER_DISK
     elif request.voters == accepted:
         neighbour.obstacle = Obstacle.NOT_ACCEPTED
@@ -179,7 +187,7 @@ def _hear_of_empty_disk(state: ReplicaState, neighbour: Neighbour, request: Cens
 def _accept(state: ReplicaState, census: BootstrapCheck, voters: tuple[VoterId, ...]) -> None:
     """Accept these first voters for good, if they are the configured ones, and propose them to all others."""
     founders = first_voters(state.config, voters)
-    if founders is None:
+    if founders is None or _has_lost_history(state):
         probe("raft.founding.other_voters_refused")
         return
     probe("raft.founding.accepted")

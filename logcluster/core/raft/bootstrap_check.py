@@ -19,6 +19,7 @@ class Obstacle(StrEnum):
     NOT_A_VOTER = "its cluster is already bootstrapped, and this disk is not one of the voters"
     NOT_ADDED = "its cluster is already bootstrapped, and this node is not one of the voters"
     LOST_STORE = "this disk is a voter of its cluster, but the local quorum store is empty"
+    HAS_HISTORY = "its disk is empty, and this node has the data of a cluster but not its metadata"
     OTHER_VOTERS = "it has accepted a different initial voter set"
     OTHER_DISK = "its disk differs from the one in the initial voter set"
     NOT_ACCEPTED = "it rejects this initial voter set; its `quorum.voters` may differ"

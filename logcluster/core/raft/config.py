@@ -18,6 +18,7 @@ class RaftConfig:
         directory_id: 16 random bytes that identify this node's disk.
         bootstrap_voters: the voters of a cluster that has none stored yet; empty for a node that waits to be added.
             Unless all their disks are specified, they must first agree on the disks (`bootstrap`).
+        has_history: the node has been part of a cluster, so it founds no new one even if its store is empty.
         heartbeat_ms: a leader that has sent nothing for this long sends a heartbeat.
         election_timeout_ms_min, election_timeout_ms_max: the silence after which a follower requests pre-votes.
         stickiness_ms: a voter that heard from its leader within this time rejects pre-votes.
@@ -36,6 +37,7 @@ class RaftConfig:
     node_id: int
     directory_id: bytes
     bootstrap_voters: tuple[Voter, ...] = ()
+    has_history: bool = False
     heartbeat_ms: int = 50
     election_timeout_ms_min: int = 600
     election_timeout_ms_max: int = 1_200

@@ -49,6 +49,8 @@ class RequestFailed:
 
     peer_id: int
     request: Request
+    has_other_disk: bool = False
+    """The peer rejected the request, because it is addressed to a disk that the peer does not run on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,7 +79,7 @@ class Propose:
 class AddVoter:
     """Let `voter` catch up, then make it a voter; `Accepted` names the entry that does so.
 
-    If the voters name another disk of the same node, that one is lost and is taken out first.
+    If the voters name another disk of the same node, that one is lost and loses its vote first.
     """
 
     voter: Voter

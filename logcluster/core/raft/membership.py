@@ -2,9 +2,11 @@
 
 A change starts only when no other is in progress and the leader has committed an entry of its own term, as the
 published correction to single-server changes requires. It is rejected if the reachable voters would not be a
-majority afterwards. A new voter first catches up as a non-voting peer. Replacing a lost disk takes two changes,
-removing the old voter and then adding the new one, because majorities of the old and the new set need not overlap.
-If the leader fails in between, the same request completes the change on the next leader.
+majority afterwards. A new voter first catches up as a non-voting peer.
+
+Replacing a lost disk takes two changes, because a majority with the old disk need not overlap one with the new disk.
+The first gives the voter `NO_DIRECTORY`, and the second its new disk. Every majority of the set in between consists of
+other voters, so it overlaps both. That set also shows the next leader that a replacement is unfinished.
 
 A leader that removes itself leads until the change is committed, without counting itself, and then transfers
 leadership. If it fails before that, its log may be the only one that is recent enough, so it may campaign until it
@@ -15,7 +17,15 @@ directory id.
 from __future__ import annotations
 
 from logcluster.core.raft.effects import Accepted, RefusalReason
-from logcluster.core.raft.messages import ANY_DIRECTORY, Entry, EntryKind, TimeoutNowRequest, Voter, VoterId
+from logcluster.core.raft.messages import (
+    ANY_DIRECTORY,
+    NO_DIRECTORY,
+    Entry,
+    EntryKind,
+    TimeoutNowRequest,
+    Voter,
+    VoterId,
+)
 from logcluster.core.raft.progress import Mode, Progress
 from logcluster.core.raft.quorum import encode_voters, majority
 from logcluster.core.raft.roles import JoiningVoter, Leader, Transfer
@@ -62,8 +72,20 @@ def _why_not_add(state: ReplicaState, leader: Leader, voter: Voter) -> RefusalRe
         return RefusalReason.ALREADY_VOTER
     elif former.node_id == state.node_id or _answers(state, leader, former):
         return RefusalReason.VOTER_ANSWERS
+    return None if _can_admit(state, leader, voter) else RefusalReason.NO_MAJORITY
+
+
+def _can_admit(state: ReplicaState, leader: Leader, voter: Voter) -> bool:
+    """Whether the changes that admit this disk would be committed. It does not count while it replaces another."""
     others = tuple(each for each in state.voters.current if each.node_id != voter.node_id)
-    return None if _keeps_majority(state, leader, others, joining=1) else RefusalReason.NO_MAJORITY
+    is_new_node = len(others) == len(state.voters.current)
+    return _current_count(state, leader, others) + is_new_node >= majority(len(others) + 1)
+
+
+def on_other_disk(state: ReplicaState, leader: Leader, addressee: VoterId) -> None:
+    """A node does not run on the disk that a request named. If that disk was catching up, it is not waited for."""
+    if leader.joining is not None and leader.joining.voter.voter_id == addressee:
+        leader.joining.deadline_ms = state.now_ms
 
 
 def start_removing(state: ReplicaState, node_id: int, causality_id: int) -> tuple[Voter, ...] | None:
@@ -78,7 +100,7 @@ def start_removing(state: ReplicaState, node_id: int, causality_id: int) -> tupl
         state.refuse(causality_id, RefusalReason.LAST_VOTER)
         return None
     others = tuple(voter for voter in state.voters.current if voter.node_id != node_id)
-    if not _keeps_majority(state, leader, others):
+    if _current_count(state, leader, others) < majority(len(others)):
         probe("raft.voters.removal_refused")
         state.refuse(causality_id, RefusalReason.NO_MAJORITY)
         return None
@@ -95,6 +117,8 @@ def change_voters(
     state.append((Entry(index=index, term=state.term, kind=EntryKind.VOTERS, payload=payload),))
     leader.uncommitted_size_bytes += len(payload)
     for voter in state.voters.current:
+        if voter.directory_id == NO_DIRECTORY:
+            continue  # the progress is that of the disk that catches up
         progress = leader.peers.get(voter.node_id)
         if progress is not None:
             progress.peer = voter
@@ -132,19 +156,20 @@ def _end_round(state: ReplicaState, joining: JoiningVoter, progress: Progress) -
 
 
 def next_voters(state: ReplicaState, leader: Leader) -> tuple[Voter, ...] | None:
-    """The set with a voter that has caught up, or first the one without the lost disk whose place it takes."""
+    """The set with a voter that has caught up, or first the one in which the disk that it replaces has no vote."""
     joining = leader.joining
     if joining is None or not joining.has_caught_up or leader.transfer is not None:
         return None
     if state.voters.current_index > state.commit_index or not _answers(state, leader, joining.voter):
         return None
-    others = tuple(voter for voter in state.voters.current if voter.node_id != joining.voter.node_id)
-    if not _keeps_majority(state, leader, others, joining=1):
+    if not _can_admit(state, leader, joining.voter):
         return None
+    former = state.voters.find(joining.voter.node_id)
+    others = tuple(voter for voter in state.voters.current if voter is not former)
     # ablation single-changes: False
-    if len(others) < len(state.voters.current):
+    if former is not None and former.directory_id != NO_DIRECTORY:
         probe("raft.voters.lost_disk_removed")
-        return others
+        return (*others, former._replace(directory_id=NO_DIRECTORY))
     return (*others, joining.voter)
 
 
@@ -154,18 +179,14 @@ def _answers(state: ReplicaState, leader: Leader, voter: Voter) -> bool:
     return progress is not None and progress.has_answered and progress.last_contact_ms >= oldest_ms
 
 
-def _keeps_majority(state: ReplicaState, leader: Leader, others: tuple[Voter, ...], *, joining: int = 0) -> bool:
-    """Whether a quorum of these voters, and of `joining` new ones that are up to date, would go on committing.
-
-    A voter counts if it answers and lacks no more than fits one request.
-    """
+def _current_count(state: ReplicaState, leader: Leader, voters: tuple[Voter, ...]) -> int:
+    """How many of these voters respond and lack no more than fits one request."""
     oldest_index = state.log.last_index - state.config.append_entries_max
-    current = sum(
+    return sum(
         voter.node_id == state.node_id
         or (_answers(state, leader, voter) and leader.peers[voter.node_id].match_index >= oldest_index)
-        for voter in others
+        for voter in voters
     )
-    return current + joining >= majority(len(others) + joining)
 
 
 def after_commit(state: ReplicaState, leader: Leader) -> None:

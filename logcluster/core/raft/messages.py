@@ -13,6 +13,9 @@ from typing import NamedTuple
 ANY_DIRECTORY = bytes(16)
 """Directory id of a bootstrap voter whose disk is not known yet; the first leader replaces it by the real one."""
 
+NO_DIRECTORY = b"\xff" * 16
+"""Directory id of a voter between its lost disk and its new one. No disk has it, so that voter never votes."""
+
 
 class EntryKind(IntEnum):
     """What an entry is for; only DATA reaches the application."""
@@ -78,6 +81,8 @@ class Snapshot:
 class PersistedState:
     """What the store holds: `entries` follow directly on (`base_index`, `base_term`)."""
 
+    directory_id: bytes | None = None
+    """The voter that this store is; None if it is new, or a release before 0.15.0 wrote it."""
     hard_state: HardState = HardState()
     snapshot: Snapshot | None = None
     base_index: int = 0

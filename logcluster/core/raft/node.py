@@ -36,6 +36,7 @@ from logcluster.core.raft.inputs import (
 )
 from logcluster.core.raft.messages import (
     ANY_DIRECTORY,
+    NO_DIRECTORY,
     AppendRequest,
     AppendResponse,
     CensusRequest,
@@ -133,13 +134,19 @@ class RaftNode:
         return tuple(
             voter.node_id
             for voter in self._state.voters.current
-            if not voter.accepts_directory(self._state.strangers.get(voter.node_id, voter.directory_id))
+            if voter.directory_id == NO_DIRECTORY
+            or not voter.accepts_directory(self._state.strangers.get(voter.node_id, voter.directory_id))
         )
 
     @property
     def is_voter(self) -> bool:
         """Whether this node, with this disk, votes."""
         return self._state.is_voter
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether this node is configured as a voter and has heard from a leader, but does not know the voters yet."""
+        return bool(self._state.config.bootstrap_voters) and self.term > 0 and not self.voters
 
     @property
     def joining(self) -> Voter | None:
@@ -308,6 +315,8 @@ class RaftNode:
         leader = state.role
         if not isinstance(leader, Leader) or request.term != state.term:
             return
+        if event.has_other_disk:
+            membership.on_other_disk(state, leader, request.voter)
         match request:
             case AppendRequest():
                 leading.on_append_failed(leader, event.peer_id, request)

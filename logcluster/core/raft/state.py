@@ -105,8 +105,8 @@ class ReplicaState:
         """
         if self.census is not None or generation_of(self.term) > generation_of(self.log.last_term):
             return False
-        if self.is_voter:
-            return True
+        if self.voters.find(self.node_id) is not None:
+            return self.is_voter  # votes are counted by node, so another disk of a voter must not ask for them
         return self.voters.current_index > self.commit_index and any(
             voter.node_id == self.node_id and voter.accepts_directory(self.config.directory_id)
             for voter in self.voters.previous

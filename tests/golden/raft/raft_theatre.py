@@ -44,6 +44,7 @@ from logcluster.core.raft.inputs import (
 )
 from logcluster.core.raft.messages import (
     ANY_DIRECTORY,
+    NO_DIRECTORY,
     AppendRequest,
     AppendResponse,
     CensusRequest,
@@ -393,7 +394,9 @@ def describe_entries(entries: tuple[Entry, ...]) -> str:
 
 def describe_payload(entry: Entry) -> str:
     if entry.kind is EntryKind.VOTERS:
-        return "voters=" + ",".join(str(voter.node_id) for voter in decode_voters(entry.payload))
+        marks = {NO_DIRECTORY: "(no disk)"}
+        voters = decode_voters(entry.payload)
+        return "voters=" + ",".join(f"{voter.node_id}{marks.get(voter.directory_id, '')}" for voter in voters)
     return entry.payload.decode() or "noop"
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import random
-from itertools import pairwise
+from dataclasses import replace
+from itertools import combinations, pairwise, product
 
 import pytest
 
@@ -14,6 +15,7 @@ from logcluster.core.raft.inputs import (
     Persisted,
     Propose,
     RemoveVoter,
+    RequestFailed,
     RequestReceived,
     ResponseReceived,
     SnapshotTaken,
@@ -21,9 +23,13 @@ from logcluster.core.raft.inputs import (
     Tick,
 )
 from logcluster.core.raft.messages import (
+    NO_DIRECTORY,
     AppendRequest,
     AppendResponse,
     CensusRequest,
+    Entry,
+    EntryKind,
+    HardState,
     PersistedState,
     Request,
     SnapshotRequest,
@@ -34,6 +40,7 @@ from logcluster.core.raft.messages import (
     VoterId,
 )
 from logcluster.core.raft.node import RaftNode
+from logcluster.core.raft.quorum import encode_voters
 
 
 def disk(node_id: int, generation: int = 0) -> bytes:
@@ -53,6 +60,7 @@ class Leading:
         self.now_ms = 0
         self.asked: list[tuple[int, Request]] = []
         self.effects: list[Effect] = []
+        self.last_append: dict[int, AppendRequest] = {}
         voters = tuple(voter(node_id) for node_id in range(1, count + 1))
         config = RaftConfig(
             node_id=1,
@@ -110,6 +118,7 @@ class Leading:
             done = SnapshotResponse(term=request.term, match_index=request.snapshot.index)
             self.step(ResponseReceived(peer_id=to, request=request, response=done))
         elif isinstance(request, AppendRequest):
+            self.last_append[to] = request
             fits = request.prev_log_index <= held
             match_index = request.prev_log_index + len(request.entries) if fits else 0
             self.logs[self.disks[to]] = max(held, match_index)
@@ -160,12 +169,17 @@ def test_a_lost_disk_is_replaced_in_two_changes() -> None:
             leading.answer(to, request)
         if not sets or sets[-1] != leading.disks_that_vote:
             sets.append(leading.disks_that_vote)
-    assert sets == [[(1, 0), (2, 0), (3, 0)], [(1, 0), (2, 0)], [(1, 0), (2, 0), (3, 1)]]
+    assert sets == [[(1, 0), (2, 0), (3, 0)], [(1, 0), (2, 0), (3, NO_DIRECTORY[1])], [(1, 0), (2, 0), (3, 1)]]
     assert [effect.causality_id for effect in leading.effects if isinstance(effect, Accepted)] == [1]
     leading.away = {2}
     leading.step(Propose(payload=b"a", causality_id=2))
     leading.settle()
     assert leading.node.commit_index == leading.node.last_log_index, "the new disk counts"
+
+
+def majorities(voters: set[VoterId]) -> list[set[VoterId]]:
+    able = [each for each in voters if each.directory_id != NO_DIRECTORY]
+    return [set(some) for some in combinations(able, len(voters) // 2 + 1)]
 
 
 @pytest.mark.fails_without("single-changes")
@@ -180,7 +194,7 @@ def test_the_two_disks_of_a_node_do_not_change_places_at_once() -> None:
             leading.answer(to, request)
             seen.append({voter.voter_id for voter in leading.node.voters})
     assert leading.disks_that_vote == [(1, 0), (2, 0), (3, 1)]
-    assert max(len(before ^ after) for before, after in pairwise(seen)) == 1
+    assert all(one & other for sets in pairwise(seen) for one, other in product(*map(majorities, sets)))
 
 
 def test_the_same_command_finishes_what_a_former_leader_began() -> None:
@@ -204,6 +218,42 @@ def test_what_a_new_disk_holds_does_not_count_for_the_lost_one() -> None:
     assert leading.node.commit_index == committed < leading.node.last_log_index
     leading.pass_time(1_000)
     assert leading.node.role_name == "Resigned", "nor is it heard for it"
+
+
+def test_a_disk_is_not_replaced_unless_the_other_voters_are_a_majority() -> None:
+    leading = Leading(5)
+    leading.away = {2, 3}
+    leading.pass_time(1_000)
+    leading.disks[4] = disk(4, 1)
+    leading.pass_time(600)
+    leading.now_ms += 400
+    leading.answer(5, replace(leading.last_append[5], entries=()))
+    assert leading.command(AddVoter(voter=voter(4, 1), causality_id=1)) is RefusalReason.NO_MAJORITY
+
+
+def test_a_new_disk_that_is_exchanged_again_is_not_waited_for() -> None:
+    leading = Leading()
+    new = leading.lose_disk(3)
+    leading.command(AddVoter(voter=new, causality_id=1))
+    (request,) = [request for _, request in leading.asked if request.voter == new.voter_id]
+    leading.disks[3] = disk(3)
+    leading.step(RequestFailed(peer_id=3, request=request, has_other_disk=True))
+    leading.pass_time(200)
+    assert leading.node.joining is None
+    assert leading.node.peer_match_indexes()[3] == leading.node.last_log_index
+
+
+def test_a_disk_that_has_lost_its_vote_does_not_campaign() -> None:
+    """Votes are counted by node, so its own would count for the voter without a disk."""
+    others = (voter(1), voter(2))
+    vacated = encode_voters((*others, voter(3)._replace(directory_id=NO_DIRECTORY)))
+    stored = PersistedState(
+        hard_state=HardState(term=2), entries=(Entry(index=1, term=2, kind=EntryKind.VOTERS, payload=vacated),)
+    )
+    config = RaftConfig(node_id=3, directory_id=disk(3), bootstrap_voters=(*others, voter(3)))
+    node = RaftNode(config, stored, rng=random.Random(1))
+    node.step(Started(), 0)
+    assert node.next_deadline_ms() is None
 
 
 def test_a_disk_that_answers_is_not_replaced() -> None:
