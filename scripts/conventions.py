@@ -209,6 +209,7 @@ TEXT_READERS: Final = {
     "codecs/pydantic_codec.py": "pydantic",
     "objects/bucket.py": "obstore",
     "schemas/formats/json_graph.py": "jsonschema-rs",
+    "storage/rocks_recovery.py": "rocksdict",
 }
 """The modules that may search the messages of other software, which offers nothing better."""
 

@@ -16,8 +16,7 @@ from logcluster.model.limits import TOPIC_NAME_LENGTH_MAX
 from logcluster.model.names import DEAD_LETTER_TOPICS
 from logcluster.model.routing.holding import HOLDING_SUFFIX
 from logcluster.objects.files import PARTIAL_SUFFIX
-from logcluster.storage.checkpoints import FILE_NAME_LENGTH_MAX, QUARANTINE_FILE, TEMPORARY_SUFFIX
-from logcluster.storage.inspection.data_directory import QUORUM_DIRECTORY
+from logcluster.storage.checkpoints import FILE_NAME_LENGTH_MAX, QUARANTINE_FILE, QUORUM_DIRECTORY, TEMPORARY_SUFFIX
 from logcluster.storage.journal.layout import JOURNAL_DIRECTORY, JOURNAL_SUFFIX
 from logcluster.storage.long_names import NAME_SUFFIX
 from logcluster.storage.offset_markers import GAPS, START

@@ -24,6 +24,9 @@ from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.filesystem import Filesystem, join
 
 IDENTITY_FILE: Final = "identity.json"
+IDENTITY_COPY_FILE: Final = "identity-copy.json"
+IDENTITY_FILES: Final = (IDENTITY_FILE, IDENTITY_COPY_FILE)
+QUORUM_DIRECTORY: Final = "quorum"
 LOCK_FILE: Final = "lock"
 CHECKPOINT_FILE: Final = "checkpoint.json"
 CLEAN_SHUTDOWN_FILE: Final = "clean-shutdown.json"

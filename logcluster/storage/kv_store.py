@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 from bisect import bisect_left, insort
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
@@ -20,14 +20,16 @@ import rocksdict
 
 from logcluster.model.errors import StorageFailure
 from logcluster.model.limits import MIB
+from logcluster.storage.damaged_files import damage_error
 from logcluster.storage.filesystem import join
 from logcluster.storage.posix_filesystem import PosixFilesystem
-from logcluster.storage.rocks_recovery import LOCK_FILE, SyncedMark, recover
+from logcluster.storage.rocks_recovery import LOCK_FILE, SyncedMark, recover, reports_damage
 
 _WRITE_BUFFER_SIZE_BYTES: Final = 4 * MIB
 _OPEN_FILES_MAX: Final = 64
 _FILTER_BITS_PER_KEY: Final = 10
 _WRITE_BUFFER_FILTER_RATIO: Final = 0.02
+_SUSPECT_FILE: Final = "suspect"
 
 
 @dataclass(slots=True)  # a frozen one takes three times as long to create
@@ -116,6 +118,9 @@ class RocksKeyValueStore:
     syncs it before the log is dropped (avoid_flush_during_recovery is off), so what a restart reads is durable.
     `rocksdict` raises plain `Exception`, which this class catches and translates.
 
+    RocksDB finds damage inside a table only when it reads that block. Such a store is marked as suspect, so that the
+    next opening reads all of it and fails, instead of the node failing again whenever it needs the block.
+
     Raises:
         StorageFailure: the directory cannot be opened, is in use, or is damaged.
     """
@@ -133,8 +138,7 @@ class RocksKeyValueStore:
             except StorageFailure:
                 raise
             except Exception as error:
-                message = f"the store in {directory} cannot be opened: {error}"
-                raise StorageFailure(message, directory=directory, cause=error) from error
+                raise self._failure("opened", error) from error
             self._release = on_failure.pop_all()
 
     def _open(self, filesystem: PosixFilesystem, directory: str, stack: ExitStack) -> None:
@@ -147,8 +151,10 @@ class RocksKeyValueStore:
             options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.point_in_time())
         database = rocksdict.Rdict(directory, options=options, access_type=rocksdict.AccessType.read_write())
         stack.callback(database.close)
-        self._synced_sequence = database.latest_sequence_number()
-        self._mark.write(self._synced_sequence)
+        if filesystem.exists(suspect := join(directory, _SUSPECT_FILE)):
+            _read_all(database)
+            filesystem.remove(suspect)
+        self._mark.write(database.latest_sequence_number())
         self._mark.sync()
         self._database = database
 
@@ -157,7 +163,7 @@ class RocksKeyValueStore:
         try:
             value = database.get(key)
         except Exception as error:
-            raise StorageFailure("the key-value store cannot be read", directory=self._directory) from error
+            raise self._failure("read", error) from error
         return None if value is None else bytes(value)
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
@@ -179,29 +185,51 @@ class RocksKeyValueStore:
         try:
             iterator.status()
         except Exception as error:
-            raise StorageFailure("the key-value store cannot be read", directory=self._directory) from error
+            del iterator  # the traceback would keep it, and with it the store, open
+            raise self._failure("read", error) from error
 
     def write(self, batch: Batch, *, sync: bool) -> None:
         database = self._open_database()
         try:
-            if sync:
-                self._mark.write(self._synced_sequence)
             if batch.operations:
                 database.write(_raw_batch(batch))
             if sync:
                 database.flush_wal(True)  # a synced `write` would hold the GIL, so a slow disk would stop the node
-                self._synced_sequence = database.latest_sequence_number()
+                self._mark.write(database.latest_sequence_number())
         except Exception as error:
-            raise StorageFailure("the key-value store cannot be written", directory=self._directory) from error
+            raise self._failure("written", error) from error
 
     def close(self) -> None:
         self._database = None
         self._release.close()
 
+    def _failure(self, action: str, error: Exception) -> StorageFailure:
+        if not reports_damage(error):
+            message = f"the store in {self._directory} cannot be {action}: {error}"
+            return StorageFailure(message, directory=self._directory)
+        if self._database is not None:
+            with suppress(OSError):
+                PosixFilesystem().open(join(str(self._directory), _SUSPECT_FILE), create=True).close()
+        return damage_error(str(self._directory), str(error))
+
     def _open_database(self) -> rocksdict.Rdict:
         if self._database is None:
             raise StorageFailure("the key-value store is closed", directory=self._directory)
         return self._database
+
+
+def _read_all(database: rocksdict.Rdict) -> None:
+    """Verify the checksums of all blocks. Only a compaction reads those whose keys were replaced or deleted."""
+    database.compact_range(None, None)
+    database.write(rocksdict.WriteBatch(raw_mode=True))  # reports the failure of a compaction
+    iterator = database.iter()
+    try:
+        iterator.seek_to_first()
+        while iterator.valid():
+            iterator.next()
+        iterator.status()
+    finally:
+        del iterator  # a traceback would keep it, and with it the store, open
 
 
 def _options() -> rocksdict.Options:

@@ -1,9 +1,9 @@
 """The quorum's durable state in a `KeyValueStore`: term and vote, entries and snapshot. Each save is one synced batch.
 
-Keys under the store's prefix: `h` term and vote; `b` base (index, term); `s` snapshot; `e` + index (8 bytes, big
-endian) an entry: term, kind, payload. Several `Persist` effects become one batch (group commit), so truncating a tail
-and writing its replacement are atomic. Loading verifies that entries are consecutive from the base, that terms do not
-decrease, and that nothing is newer than the stored term.
+Keys under the store's prefix: `d` the voter's directory ID; `h` term and vote; `b` base (index, term); `s` snapshot;
+`e` + index (8 bytes, big endian) an entry: term, kind, payload. Several `Persist` effects become one batch (group
+commit), so truncating a tail and writing its replacement are atomic. Loading verifies that entries are consecutive from
+the base, that terms do not decrease, and that nothing is newer than the stored term.
 
 RocksDB holds the GIL while it writes, so the payload of a large snapshot is written in advance, in parts: `p` + index +
 number. `n` holds the index and the number of parts, and is written with `s`. Parts that no `n` refers to belong to an
@@ -21,7 +21,7 @@ from logcluster.core.raft.effects import Persist
 from logcluster.core.raft.messages import Entry, EntryKind, HardState, PersistedState, Snapshot, VoterId
 from logcluster.core.raft.quorum import decode_voters, encode_voters
 from logcluster.model.errors import CorruptLog
-from logcluster.model.limits import KIB, MIB
+from logcluster.model.limits import MIB
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.kv_store import Batch, KeyValueStore
 
@@ -34,7 +34,7 @@ _SNAPSHOT: Final = struct.Struct(">QQI")
 _INDEX_MAX: Final = 2**64 - 1
 _PARTS: Final = struct.Struct(">QI")
 LARGE_SNAPSHOT_SIZE_BYTES: Final = 8 * MIB
-PART_SIZE_BYTES: Final = 256 * KIB
+PART_SIZE_BYTES: Final = 2 * MIB
 
 
 class RaftStore:
@@ -47,6 +47,7 @@ class RaftStore:
 
     def __init__(self, store: KeyValueStore, *, prefix: bytes = b"raft/") -> None:
         self._store = store
+        self._directory_id_key = prefix + b"d"
         self._hard_state_key = prefix + b"h"
         self._base_key = prefix + b"b"
         self._snapshot_key = prefix + b"s"
@@ -78,12 +79,23 @@ class RaftStore:
         if base_index > 0 and (snapshot is None or not base_index <= snapshot.index <= last_index):
             raise CorruptLog("no snapshot covers the start of the log", base_index=base_index)
         return PersistedState(
+            directory_id=self._store.get(self._directory_id_key),
             hard_state=hard_state,
             snapshot=snapshot,
             base_index=base_index,
             base_term=base_term,
             entries=entries,
         )
+
+    def save_directory_id(self, directory_id: bytes) -> None:
+        """Record, durably, which voter this store is.
+
+        Raises:
+            StorageFailure: the outcome is unknown.
+        """
+        batch = Batch()
+        batch.put(self._directory_id_key, directory_id)
+        self._store.write(batch, sync=True)
 
     def save(self, writes: Sequence[Persist]) -> None:
         """Carry out `Persist` effects, in order, as one synced batch.
@@ -115,14 +127,14 @@ class RaftStore:
             batch.put(self._entry_key(entry.index), _ENTRY.pack(entry.term, entry.kind) + entry.payload)
 
     def _write_parts(self, snapshot: Snapshot) -> None:
-        """Write a large payload; the synced batch that names it brings it to the disk."""
+        """Write a large payload; each part is synced, because recovery accepts a hole only in the last write."""
         if len(snapshot.payload) < LARGE_SNAPSHOT_SIZE_BYTES:
             return
         for number in range(_part_count(snapshot)):
             batch = Batch()
             start = number * PART_SIZE_BYTES
             batch.put(self._part_key(snapshot.index, number), snapshot.payload[start : start + PART_SIZE_BYTES])
-            self._store.write(batch, sync=False)
+            self._store.write(batch, sync=True)
 
     def _add_snapshot(self, batch: Batch, snapshot: Snapshot) -> None:
         if len(snapshot.payload) < LARGE_SNAPSHOT_SIZE_BYTES:

@@ -5,8 +5,8 @@ discards the rest. A read-only trial therefore determines first how far it would
 known to have been synced:
 
 * every batch in the write-ahead log, except a last one that lacks sectors or its end (`rocks_log`);
-* the mark: each synced write first records in the file `synced-sequence` how far the previous one got. The mark itself
-  is not synced, so after a power failure it may be about 30 s old. It reveals a log that has lost its end.
+* the mark: each synced write records in the file `synced-sequence` how far it got. The mark itself is not synced, so
+  after a power failure it may be about 30 s old. It reveals a log that has lost its end.
 
 A last write that was in progress cannot be distinguished from one that was acknowledged and then lost sectors. This
 module changes only one thing: it truncates a torn edit at the end of the manifest, which RocksDB cannot read.
@@ -14,15 +14,17 @@ module changes only one thing: it truncates a torn edit at the end of the manife
 
 from __future__ import annotations
 
+import errno
+import os
 import struct
 import zlib
 from typing import Final, NamedTuple
 
 import rocksdict
 
-from logcluster.model.errors import StorageFailure
 from logcluster.runtime.event_log import get_logger
 from logcluster.storage.checkpoints import read_whole
+from logcluster.storage.damaged_files import damage_error
 from logcluster.storage.filesystem import Filesystem, join
 from logcluster.storage.rocks_log import find_damage, follow_batches, read_records
 
@@ -30,11 +32,7 @@ SYNCED_FILE: Final = "synced-sequence"
 LOCK_FILE: Final = "store.lock"
 _MARK: Final = struct.Struct(">QI")
 _SEQUENCE: Final = struct.Struct(">Q")
-_HINT: Final = (
-    "check the kernel log for disk errors; restore only a copy taken after the node last stopped, because an older "
-    "copy lacks acknowledged votes and entries (see docs/recovery.md)"
-)
-
+_DAMAGE_STATUSES: Final = ("Corruption", os.strerror(errno.ENOENT), os.strerror(errno.EIO))
 
 log = get_logger("storage")
 
@@ -83,17 +81,17 @@ def recover(filesystem: Filesystem, directory: str, *, synced_sequence: int) -> 
 
     Raises:
         StorageFailure: something is missing or damaged.
-        OSError: the disk failed.
+        Exception: the disk failed, or RocksDB rejects the store; see `reports_damage`.
     """
     if not filesystem.exists(join(directory, "CURRENT")):
         if synced_sequence:
-            raise _damaged(directory, "the file CURRENT is missing")
+            raise damage_error(directory, "the file CURRENT is missing")
         return False
     try:
         found = _look(directory)
-    except Exception as error:
+    except Exception:
         if not _cut_manifest(filesystem, directory):
-            raise _damaged(directory, str(error)) from error
+            raise
         found = _look(directory)
     # A store that never had a table has all its changes in its logs.
     next_sequence = None if found.first_log else 1
@@ -105,13 +103,13 @@ def recover(filesystem: Filesystem, directory: str, *, synced_sequence: int) -> 
         data = read_whole(filesystem, join(directory, name)) or b""
         end = follow_batches(data, next_sequence)
         if end.problem is not None:
-            raise _damaged(join(directory, name), end.problem)
+            raise damage_error(join(directory, name), end.problem)
         next_sequence = end.next_sequence
         is_torn = is_torn or end.size_bytes < len(data)
     needed = max(synced_sequence, (next_sequence or 1) - 1)
     if found.last_sequence < needed:
         problem = f"the store ends at sequence number {found.last_sequence}, but was synced up to {needed}"
-        raise _damaged(directory, problem)
+        raise damage_error(directory, problem)
     if is_torn:
         log.info("torn_write_dropped", directory=directory, last_sequence=found.last_sequence)
     return is_torn
@@ -150,5 +148,6 @@ def _cut_manifest(filesystem: Filesystem, directory: str) -> bool:
     return True
 
 
-def _damaged(path: str, problem: str) -> StorageFailure:
-    return StorageFailure(f"{path}: stored data is damaged: {problem}", hint=_HINT, path=path)
+def reports_damage(error: Exception) -> bool:
+    """Whether a file is corrupt, missing or unreadable. `rocksdict` reports RocksDB's status only as text."""
+    return any(status in str(error) for status in _DAMAGE_STATUSES)

@@ -16,9 +16,9 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.raft.messages import PersistedState, VoterId
 from logcluster.core.rebuild.reports import NodeReport
 from logcluster.model.errors import InvalidRequest
-from logcluster.storage.checkpoints import LOCK_FILE
+from logcluster.storage.checkpoints import LOCK_FILE, QUORUM_DIRECTORY
 from logcluster.storage.filesystem import join
-from logcluster.storage.inspection.data_directory import QUORUM_DIRECTORY, broker_directories
+from logcluster.storage.inspection.data_directory import broker_directories
 from logcluster.storage.inspection.files import ReadOnlyFiles
 from logcluster.storage.inspection.quorum_copy import is_quorum_store, read_quorum_store
 from logcluster.storage.kv_store import RocksKeyValueStore

@@ -31,7 +31,7 @@ def survey_node(files: Files, directory: str, load: Callable[[], PersistedState]
         UnsupportedVersion: a newer version wrote the metadata.
     """
     identity = _identity(files, directory)
-    image, metadata, problem = EMPTY, None, None
+    image, metadata, problem, voter_directory_id = EMPTY, None, None, None
     try:
         state = load()
         image = stored_image(state)
@@ -39,10 +39,11 @@ def survey_node(files: Files, directory: str, load: Callable[[], PersistedState]
         problem = error.message
     else:
         metadata = describe_metadata(state, image) if image.offset else None
+        voter_directory_id = state.directory_id
     report = NodeReport(
         cluster_id=identity.cluster_id,
         node_id=identity.node_id,
-        directory_id=identity.directory_id.hex(),
+        directory_id=(voter_directory_id or identity.directory_id).hex(),
         metadata=metadata,
         metadata_problem=problem,
         brokers=tuple(_survey_broker(ReplayedFiles(files), path) for path in broker_directories(files, directory)),

@@ -11,7 +11,7 @@ from logcluster.cli.debug.lines import Line, described, plain
 from logcluster.core.metadata.image_records import image_records
 from logcluster.core.raft.messages import Entry, EntryKind
 from logcluster.core.raft.quorum import decode_voters
-from logcluster.storage.inspection.data_directory import QUORUM_DIRECTORY
+from logcluster.storage.checkpoints import QUORUM_DIRECTORY
 from logcluster.storage.inspection.quorum_copy import is_quorum_store, read_quorum_store
 from logcluster.wire.records import decode_batch
 

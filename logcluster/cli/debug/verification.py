@@ -12,8 +12,8 @@ from logcluster.cli.command import CommandFailed, ExitCode, Settings
 from logcluster.cli.output import print_json, progress
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import CorruptLog, StorageFailure
+from logcluster.storage.checkpoints import QUORUM_DIRECTORY
 from logcluster.storage.inspection.data_directory import (
-    QUORUM_DIRECTORY,
     broker_directories,
     check_node_files,
     is_data_directory,

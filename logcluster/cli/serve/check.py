@@ -202,15 +202,14 @@ def left_behind(config: NodeConfig) -> list[Check]:
 def owner(directory: Path, config: NodeConfig) -> list[Check]:
     """Check that the directory belongs to this cluster and node. Returns nothing if it is not initialized."""
     from logcluster.storage.checkpoints import IDENTITY_FILE
-    from logcluster.storage.log_directory import identify_directory
+    from logcluster.storage.log_directory import read_directory_identity
     from logcluster.storage.posix_filesystem import PosixFilesystem
 
     name = "data-owner"
     if not os.path.exists(directory / IDENTITY_FILE):
         return []
     try:
-        # It is there, so it is read and not written.
-        identify_directory(PosixFilesystem(), str(directory), config.cluster.id, config.node.id, lambda: b"")
+        read_directory_identity(PosixFilesystem(), str(directory), config.cluster.id, config.node.id)
     except (InconsistentClusterId, StorageFailure, CorruptLog) as error:
         return [failed(name, str(directory), error.message, error.hint)]
     except OSError as error:

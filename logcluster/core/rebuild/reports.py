@@ -87,6 +87,7 @@ class NodeReport:
     """The data directory of one node.
 
     Attributes:
+        directory_id: that of its voter, which differs from its broker's once the voter's store has been replaced.
         metadata: None if the node has no copy of the metadata log, or a damaged one.
         metadata_problem: why the copy cannot be read.
         brokers: one entry for each of `node.processes`.

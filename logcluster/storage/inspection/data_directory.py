@@ -14,7 +14,6 @@ from logcluster.storage.inspection.log_check import Finding, FindingKind
 from logcluster.storage.long_names import is_abbreviated, with_topic_name
 from logcluster.storage.set_aside import QUARANTINED_MARK, marked_log
 
-QUORUM_DIRECTORY: Final = "quorum"
 _PROCESS_DIRECTORY: Final = re.compile(r"broker-\d+")
 
 

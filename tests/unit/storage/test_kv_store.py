@@ -102,7 +102,7 @@ def test_rocks_directory_in_use_is_refused(tmp_path: Path) -> None:
 def test_rocks_drops_a_torn_write_ahead_log_tail_only(tmp_path: Path) -> None:
     store = RocksKeyValueStore(tmp_path / "db")
     store.write(batch_of(a=b"1"), sync=True)
-    store.write(batch_of(b=b"2" * 1000), sync=True)
+    store.write(batch_of(b=b"2" * 1000), sync=False)
     copy = tmp_path / "copy"
     copy.mkdir()
     for file in (tmp_path / "db").iterdir():

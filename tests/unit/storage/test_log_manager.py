@@ -31,9 +31,23 @@ def test_directory_of_another_cluster_is_refused_naming_both(storage: Any) -> No
     storage.open()
 
 
-def test_damaged_identity_stops_the_start(storage: Any) -> None:
+@pytest.mark.parametrize("name", ["identity.json", "identity-copy.json"])
+def test_either_copy_of_the_identity_restores_the_other(storage: Any, name: str) -> None:
+    storage.manager.close(clean=False)
+    intact = storage.disk.content(f"/data/{name}")
+    storage.disk.flip_bit(f"/data/{name}", 200)
+    damaged = storage.disk.content(f"/data/{name}")
+    with pytest.raises(InconsistentClusterId):
+        storage.open(node_id=2)
+    assert storage.open(new_directory_id=lambda: b"e" * 16).identity.directory_id == b"d" * 16
+    assert storage.disk.content(f"/data/{name}") == intact
+    assert storage.disk.content(f"/data/{name}.damaged-0") == damaged
+
+
+def test_an_identity_without_an_intact_copy_is_damage(storage: Any) -> None:
     storage.manager.close(clean=False)
     storage.disk.flip_bit("/data/identity.json", 200)
+    storage.disk.remove("/data/identity-copy.json")
     with pytest.raises(StorageFailure, match="damaged"):
         storage.open()
 

@@ -149,7 +149,7 @@ def test_a_large_snapshot_is_written_in_parts_and_whole_or_not_there(monkeypatch
     memory, store = filled()
     synced_before = memory.synced_write_count
     store.save([replace(NOTHING, snapshot=large(5, b"0123456789abc"))])
-    assert memory.synced_write_count == synced_before + 1
+    assert memory.synced_write_count == synced_before + 5, "a hole in an unsynced series would look like damage"
     memory.crash()
     assert store.load().snapshot == large(5, b"0123456789abc")
     # The process ends before the batch that names the next one.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import random
 import shutil
 from collections.abc import Callable
@@ -11,6 +13,7 @@ import pytest
 import rocksdict
 
 from logcluster.model.errors import StorageFailure
+from logcluster.storage.damaged_files import is_damage
 from logcluster.storage.kv_store import Batch, RocksKeyValueStore
 from logcluster.storage.rocks_log import SECTOR_SIZE_BYTES, Record, find_damage, read_records
 from logcluster.storage.rocks_recovery import SYNCED_FILE
@@ -32,8 +35,10 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
     store = RocksKeyValueStore(directory / "db")
     for number in range(SYNCED):
         write(store, number, 100)
+    mark = (directory / "db" / SYNCED_FILE).read_bytes()
     write(store, SYNCED, LAST_SIZE_BYTES)
     shutil.copytree(directory / "db", directory / "killed")
+    (directory / "killed" / SYNCED_FILE).write_bytes(mark)
     store.close()
     return directory / "killed"
 
@@ -128,8 +133,49 @@ def test_damage_to_synced_data_is_an_error_and_nothing_is_touched(
         with pytest.raises(StorageFailure) as raised:
             RocksKeyValueStore(killed)
         assert str(killed) in raised.value.message
-        assert "docs/recovery.md" in raised.value.hint
+        assert is_damage(raised.value)
     assert content_of(killed) == before
+
+
+def test_the_loss_of_an_acknowledged_last_write_is_damage(tmp_path: Path) -> None:
+    store = RocksKeyValueStore(tmp_path / "db")
+    for number in range(2):
+        write(store, number, 100)
+    killed = shutil.copytree(tmp_path / "db", tmp_path / "killed")
+    store.close()
+    path, data, records = log_of(killed)
+    path.write_bytes(data[: records[-1].position])
+    with pytest.raises(StorageFailure, match="was synced up to 2"):
+        RocksKeyValueStore(killed)
+
+
+def test_damage_that_a_read_finds_in_a_table_fails_the_next_opening(killed: Path) -> None:
+    RocksKeyValueStore(killed).close()
+    [table] = killed.glob("*.sst")
+    data = bytearray(table.read_bytes())
+    data[len(data) // 2] ^= 1
+    table.write_bytes(data)
+    store = RocksKeyValueStore(killed)
+    with pytest.raises(StorageFailure):
+        store.get(b"%d" % SYNCED)
+    store.close()
+    with pytest.raises(StorageFailure) as raised:
+        RocksKeyValueStore(killed)
+    assert is_damage(raised.value)
+    data[len(data) // 2] ^= 1
+    table.write_bytes(data)
+    assert found_in(killed) == [*range(SYNCED + 1)], "a read error that passes leaves the store usable"
+
+
+@pytest.mark.parametrize("number", [errno.EMFILE, errno.ENOMEM, errno.ENOSPC, errno.EACCES])
+def test_a_lack_of_resources_or_rights_is_no_damage(killed: Path, monkeypatch: pytest.MonkeyPatch, number: int) -> None:
+    def refuse(*_arguments, **_options):
+        raise Exception(f"IO error: While open a file for random read: {os.strerror(number)}")
+
+    monkeypatch.setattr(rocksdict, "Rdict", refuse)
+    with pytest.raises(StorageFailure) as raised:
+        RocksKeyValueStore(killed)
+    assert not is_damage(raised.value)
 
 
 @pytest.mark.parametrize("bit", range(56), ids=lambda bit: f"bit {bit}")
