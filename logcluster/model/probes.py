@@ -88,7 +88,7 @@ PROBES: Final[Mapping[str, str]] = {
     "raft.voters.changed": "a new voter set was appended",
     "raft.voters.joiner_gave_up": "a joining voter did not catch up in time",
     "raft.voters.another_round": "a joining voter caught up too slowly and needed another round",
-    "raft.voters.lost_disk_removed": "a lost disk was removed from the voter set before its replacement was added",
+    "raft.voters.lost_disk_removed": "a lost disk lost its vote before its replacement got one",
     "raft.voters.removal_refused": "a voter's removal was rejected because it would leave no majority",
     "raft.voters.removed_one_returned": "a voter that was removed while offline started an election and was notified",
     "raft.propose.outcome_unknown": "leadership was lost while proposals were not committed",
@@ -108,6 +108,7 @@ PROBES: Final[Mapping[str, str]] = {
     "storage.start.clean": "logs were opened after a clean shutdown",
     "storage.start.after_process_crash": "logs were opened after a process crash that lost no data",
     "storage.start.after_power_loss": "logs were opened after a crash that may have lost unsynced data",
+    "storage.start.damaged_files_set_aside": "a node set its damaged identity or voter store aside",
     "storage.start.checkpoint_damaged": "a directory's checkpoint failed its checksum at startup",
     "storage.recovery.merge_finished": "recovery completed a segment merge that a crash had interrupted",
     "storage.recovery.torn_tail_cut": "unacknowledged bytes were truncated from the end of a log",
@@ -185,6 +186,7 @@ PROBES: Final[Mapping[str, str]] = {
     "controller.election.torn_log_waits": "an election waited because the active eligible replicas are unverified",
     "controller.election.logs_compared": "a leader was elected by comparing the reported logs",
     "controller.election.leader_disputed": "a leader was deposed because it lacks a follower's committed records",
+    "controller.election.only_copy_returned": "a partition's only replica was elected when its disk was back",
     "controller.election.last_known_leader": (
         "no replica was in sync or eligible, and the last known leader was elected"
     ),

@@ -182,6 +182,17 @@ class LogReports:
         probe("controller.election.torn_log_waits")
         return None
 
+    def returned_only_copy(self, partition: PartitionRegistration) -> int | None:
+        """The partition's only replica, if it has its records again after its broker had registered with another disk.
+
+        An operator who gives up those records, by an unclean election or a rebuild, starts a new history.
+        """
+        if len(partition.replicas) != 1:
+            return None
+        [broker_id] = partition.replicas
+        entry = self._entries.get((partition.topic_id, partition.partition), {}).get(broker_id)
+        return broker_id if entry is not None and entry.report.last_epoch >= partition.history_epoch else None
+
     def _in_sync_at_outage(self, partition: PartitionRegistration) -> Set[int]:
         """The ISR that this controller found, if none of its processes has survived and nobody has led since.
 
