@@ -138,7 +138,7 @@ def not_ready(seen: Observed) -> list[str]:
 
 
 def lacks_only_its_vote(seen: Observed) -> bool:
-    """Whether the node would be ready if an operator added or replaced it as a voter."""
+    """Whether the node would be ready if an operator added it as a voter."""
     # A refused node hears from no leader, but answered heartbeats show that there is an active controller.
     admitted = replace(seen, is_refused=False, has_controller=seen.has_controller or seen.is_broker)
     return seen.is_refused and not not_ready(admitted)

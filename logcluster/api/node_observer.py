@@ -100,11 +100,9 @@ class NodeObserver:
         return own is not None and own.is_draining
 
     def awaited_voter_change(self) -> str | None:
-        """Return "add" or "replace" if that change of the voters is all that this node needs to be ready."""
+        """Return "add" if this node lacks nothing to be ready except that an operator adds it as a voter."""
         raft = self._node.raft
-        if raft is None or not raft.is_refused or not lacks_only_its_vote(self.observe()):
-            return None
-        return raft.awaited_change
+        return "add" if raft is not None and raft.waits_to_be_added and lacks_only_its_vote(self.observe()) else None
 
     def facts(self) -> NodeFacts:
         """For `GetNodeStatus`, `/readyz` and the metrics."""

@@ -12,9 +12,7 @@ from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.requests.admin.forwarding import FORWARDED_KEY
 from logcluster.core.raft.messages import Voter
 from logcluster.model.errors import NotController
-from logcluster.wire.gen.logcluster.internal.v1 import raft_pb2
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2, metadata_pb2_grpc
-from logcluster.wire.raft_messages import voters_to_pb
 
 QUORUM_TIMEOUT_MS: Final = 5_000
 
@@ -75,8 +73,3 @@ async def find_quorum(
         return await stub.DescribeQuorum(request, timeout=timeout, metadata=((FORWARDED_KEY, "1"),))
 
     return await client.call(send, timeout_ms=QUORUM_TIMEOUT_MS, retry_unknown=True)
-
-
-def voters_of(raft: RaftDriver) -> raft_pb2.VoterSet:
-    """Who votes, as this node knows."""
-    return voters_to_pb(raft.voters)

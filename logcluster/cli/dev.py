@@ -114,7 +114,7 @@ async def up(
 
     The directory contains `dev.json`, `cluster.secret`, `registry.log`, `console.log` and, for each node, `node.toml`,
     `node.log` and `data/`. Data from an earlier run is reused; `dev down --purge` deletes it. Brokers from `dev add`
-    start too, and decommissioned ones do not. If a node only waits to be added or replaced as a voter, the command
+    start too, and decommissioned ones do not. If a node only waits to be added as a voter, the command
     succeeds and shows what to run.
 
     With the default port and the default directory (or `LOGCLUSTER_DEV_DIR`), other commands find any running broker
@@ -299,9 +299,8 @@ async def _start_all(
 
 
 def _note_voter_change(cluster: DevCluster, node_id: int, change: str) -> None:
-    condition = "; unless its old disk can be restored, run" if change == "replace" else "; run"
     note(
-        f"warning: node {node_id} does not vote yet{condition}: "
+        f"warning: node {node_id} does not vote yet; run: "
         f"{_hint_prefix(cluster)}logcluster cluster quorum {change} {node_id} --wait"
     )
 

@@ -270,7 +270,7 @@ class NodeProcesses:
         Args:
             on_ready: Called once for each node that becomes ready.
             is_stopping: If it returns True, the wait stops with `NotReady`.
-            needs_votes: If False, a node that only waits to be added or replaced as a voter counts as ready.
+            needs_votes: If False, a node that only waits to be added as a voter counts as ready.
 
         Raises:
             NotReady: A node exited. The message includes the last lines of its log.

@@ -33,7 +33,7 @@ class Readiness:
 
     @property
     def awaited_voter_change(self) -> str | None:
-        """The change of the voters, "add" or "replace", that is the node's only obstacle."""
+        """The change of the voters ("add") that is the node's only obstacle."""
         change = self.facts.get("awaited_voter_change")
         return change if isinstance(change, str) else None
 

@@ -37,9 +37,9 @@ from logcluster.node.decommission import check_not_decommissioned, mark_decommis
 from logcluster.node.environment import Environment
 from logcluster.node.listeners import NodeListeners
 from logcluster.node.metrics import NodeMetrics
-from logcluster.node.older_cluster import check_not_older_cluster
 from logcluster.node.security import NodeSecurity
 from logcluster.node.settings import SettingsFollower
+from logcluster.node.start_checks import check_not_cloned_voter, check_not_older_cluster
 from logcluster.objects.store import ObjectStore
 from logcluster.observability import logs
 from logcluster.rpc.lane.network import LaneNetwork
@@ -187,8 +187,10 @@ class Node:
         await stack.enter_async_context(security)
         if not self._is_lane_only:  # otherwise, all nodes are in this process
             await check_not_older_cluster(environment, security)
-        self._build(security)
+        await self._build(security)
         context = self.context
+        if self.config.is_controller and not self._is_lane_only:
+            await check_not_cloned_voter(environment, security, context.quorum.directory_id)
         await stack.enter_async_context(context.authentication)
         if self.listeners.grpc is not None:
             self.observer.watch_health(self.listeners.grpc, clock=context.clock)
@@ -217,12 +219,11 @@ class Node:
             event_loop=loop_kind(asyncio.get_running_loop()),
         )
 
-    def _build(self, security: NodeSecurity) -> None:
+    async def _build(self, security: NodeSecurity) -> None:
         """Build the context, the components and the servers, without accepting connections yet."""
         stack = self._stack
-        builder = ContextBuilder(
-            self._environment, stack, security=security, is_clean_shutdown=lambda: self._is_stopping_cleanly
-        )
+        builder = ContextBuilder(self._environment, stack, security=security)
+        await builder.open(is_clean_shutdown=lambda: self._is_stopping_cleanly)
         self.context = context = builder.build(self.components, facts=self.observer.facts)
         self.raft, self.controller = context.quorum.raft, context.quorum.controller
         context.loader.subscribe(SettingsFollower(context))

@@ -35,7 +35,7 @@ class Balance(Component):
     def __init__(self, context: NodeContext) -> None:
         self._context = context
         self._balancer: Balancer | None = None
-        raft, driver, changes = context.quorum.raft, context.quorum.controller, context.quorum.changes()
+        raft, driver, changes = context.quorum.raft, context.quorum.controller, context.quorum.changes
         if raft is None or driver is None or changes is None:
             return
         self._balancer = context.admin.balancer = Balancer(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from functools import partial
 
 from logcluster.api.node_status import NodeFacts, NodeStatus
 from logcluster.api.replica_directory import HostedReplicas
@@ -28,21 +29,25 @@ from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt.topics import TopicMap
 from logcluster.core.replication.producer_budget import ProducerBudget
-from logcluster.model.ids import TopicIdPartition
+from logcluster.model.ids import Endpoint, TopicIdPartition
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
 from logcluster.node.component import Components
 from logcluster.node.context import NodeContext
+from logcluster.node.damage import open_or_replace
 from logcluster.node.environment import Environment
 from logcluster.node.quorum import NodeQuorum
 from logcluster.node.security import NodeSecurity
 from logcluster.node.settings import shared_connections
 from logcluster.node.transactions import TransactionLink
+from logcluster.node.voter_store import open_voter_store
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.stop_notice import has_stop_notice
 from logcluster.runtime.turn_end import TurnEnd
+from logcluster.storage.checkpoints import IDENTITY_FILES, QUORUM_DIRECTORY
+from logcluster.storage.log_directory import has_identity
 
 
 class ContextBuilder:
@@ -50,41 +55,59 @@ class ContextBuilder:
 
     Args:
         stack: closes what the builder opens.
-        is_clean_shutdown: returns whether the log directory may be marked as cleanly closed.
     """
 
-    def __init__(
-        self,
-        environment: Environment,
-        stack: AsyncExitStack,
-        *,
-        security: NodeSecurity,
-        is_clean_shutdown: Callable[[], bool],
-    ) -> None:
-        self._environment, self._security = environment, security
+    _broker: BrokerCore
+    _quorum: NodeQuorum
+    _proofs: LeaderProofs
+
+    def __init__(self, environment: Environment, stack: AsyncExitStack, *, security: NodeSecurity) -> None:
+        self._environment, self._stack, self._security = environment, stack, security
+        self._on_disconnect: Callable[[Endpoint], None] = lambda _endpoint: None
         self._turns, self._turn_end = LoopBudget(), TurnEnd()
         self._channels = ChannelPool(
             clock=environment.clock,
             ssl=security.tls.client_context if security.tls else None,
-            on_disconnect=lambda endpoint, _reason: self._quorum.on_disconnect(endpoint),
+            on_disconnect=lambda endpoint, _reason: self._on_disconnect(endpoint),
             options=LaneOptions(is_node=True, turn_end=self._turn_end),
             network=security.network,
             identity=security.identity,
         )
         stack.push_async_callback(self._channels.close)
-        self._broker = broker = BrokerCore(
+
+    async def open(self, *, is_clean_shutdown: Callable[[], bool]) -> None:
+        """Open the log directory and the voter's store. If they are damaged, wait until they can be replaced.
+
+        Args:
+            is_clean_shutdown: returns whether the log directory may be marked as cleanly closed.
+        """
+        environment, stack, security, channels = self._environment, self._stack, self._security, self._channels
+        is_first_start = not has_identity(environment.filesystem, environment.config.data.dir)
+        open_broker = partial(
+            BrokerCore,
             environment,
             stack,
-            channels=self._channels,
+            channels=channels,
             quorum_leader=lambda: self._quorum.leader_id,
             is_clean_shutdown=is_clean_shutdown,
         )
+        # Without an identity, nothing shows which cluster and node the store belongs to.
+        names = (QUORUM_DIRECTORY, *IDENTITY_FILES)
+        self._broker = broker = await open_or_replace(open_broker, names, environment=environment, channels=channels)
         broker.replicas.turn_end = self._turn_end
         if security.identity is not None:
             peer_connections = PeerConnections(self._channels)
             stack.push_async_callback(peer_connections.close)
             broker.loader.subscribe(peer_connections)
-        self._quorum: NodeQuorum = NodeQuorum(environment, stack, broker=broker, channels=self._channels)
+        voter = None
+        if environment.config.is_controller:
+            directory_id = broker.logs.identity.directory_id
+            open_store = partial(
+                open_voter_store, environment, log_directory_id=directory_id, is_first_start=is_first_start
+            )
+            voter = await open_or_replace(open_store, [QUORUM_DIRECTORY], environment=environment, channels=channels)
+        self._quorum = NodeQuorum(environment, stack, broker=broker, voter=voter, channels=channels)
+        self._on_disconnect = self._quorum.on_disconnect
         self._proofs = LeaderProofs(
             broker.loader,
             cluster_id=environment.config.cluster.id,
@@ -97,7 +120,7 @@ class ContextBuilder:
         broker.loader.subscribe(self._proofs)
 
     def build(self, components: Components, *, facts: Callable[[], NodeFacts]) -> NodeContext:
-        """Build authentication, authorization and the request handlers, and return the context."""
+        """After `open`, build authentication, authorization and the request handlers, and return the context."""
         environment, broker, security, turns = self._environment, self._broker, self._security, self._turns
         config, clock, disk = environment.config, environment.clock, environment.disk
         rights = _known_rights(environment, broker.loader, self._quorum)
@@ -252,7 +275,7 @@ class ContextBuilder:
             client=self._broker.client,
             loader=self._broker.loader,
             replicas=hosted,
-            quorum=self._quorum.changes(),
+            quorum=self._quorum.changes,
             access=access,
             quotas=self._broker.quotas,
             time_ms=self._environment.clock.now_ms,

@@ -30,10 +30,12 @@ from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogCluster
 from logcluster.model.ids import Endpoint
 from logcluster.node.broker import BrokerCore
 from logcluster.node.environment import Environment
+from logcluster.node.voter_store import VoterStore
 from logcluster.observability import logs
 from logcluster.rpc.channels import ChannelPool
 from logcluster.storage.raft_store import RaftStore
-from logcluster.wire.gen.logcluster.internal.v1 import raft_pb2_grpc
+from logcluster.wire.gen.logcluster.internal.v1 import raft_pb2, raft_pb2_grpc
+from logcluster.wire.raft_messages import voters_to_pb
 from logcluster.wire.status import error_from_rpc
 
 RESIGN_TIMEOUT_MS: Final = 2_000
@@ -45,25 +47,34 @@ class NodeQuorum:
     """Builds and runs the controller of one node.
 
     Args:
-        stack: closes the quorum's store.
+        stack: closes the voter's store.
+        voter: None on a node without the controller role.
 
     Attributes:
-        raft, controller: None on a node without the controller role.
+        raft, controller, changes: None on a node without the controller role.
+        directory_id: identifies this node's voter, or else its log directory.
     """
 
     def __init__(
-        self, environment: Environment, stack: AsyncExitStack, *, broker: BrokerCore, channels: ChannelPool
+        self,
+        environment: Environment,
+        stack: AsyncExitStack,
+        *,
+        broker: BrokerCore,
+        voter: VoterStore | None,
+        channels: ChannelPool,
     ) -> None:
         config = environment.config
-        self._config, self._clock, self._channels, self._client = config, environment.clock, channels, broker.client
+        self._config, self._channels, self._client = config, channels, broker.client
         self._loader = broker.loader
         self.raft: RaftDriver | None = None
         self.controller: ControllerDriver | None = None
         self.addresses = VoterAddresses(config.voter_endpoints(), lambda: self.raft)
-        if not config.is_controller:
+        self.changes: QuorumChanges | None = None
+        self.directory_id = broker.logs.identity.directory_id if voter is None else voter.directory_id
+        if voter is None:
             return
-        store = environment.open_store(f"{config.data.dir}/quorum")
-        stack.callback(store.close)
+        stack.callback(voter.store.close)
         self.controller = controller = ControllerDriver(
             node_id=config.node.id,
             config=_controller_config(environment, config),
@@ -75,8 +86,8 @@ class NodeQuorum:
             on_fault=environment.on_fault,
         )
         self.raft = RaftDriver(
-            raft_config(config, directory_id=broker.logs.identity.directory_id),
-            store=RaftStore(store),
+            raft_config(config, directory_id=voter.directory_id, has_history=voter.has_history),
+            store=RaftStore(voter.store),
             disk=environment.disk,
             clock=environment.clock,
             entropy=environment.entropy,
@@ -84,6 +95,17 @@ class NodeQuorum:
             listener=controller,
             on_fault=environment.on_fault,
         )
+        self.changes = QuorumChanges(
+            self.raft,
+            cluster_id=config.cluster.id,
+            configured=self.addresses.configured,
+            metadata=lambda: controller.committed,
+            channels=channels,
+            clock=environment.clock,
+            silence_ms_min=config.quorum.election_timeout_ms * 3 // 2,
+            on_fault=environment.on_fault,
+        )
+        self.raft.on_other_disk = self.changes.replace_soon
         controller.attach(self.raft)
         controller.check_no_older_node = self._check_no_older_node
         controller.evidence, controller.allowance_ms = broker.evidence, broker.lifecycle.pauses.allowance_ms
@@ -112,11 +134,20 @@ class NodeQuorum:
             return self._client.known_voters
         return {one.node_id: found for one in self.raft.voters if (found := self.addresses.find(one.node_id))}
 
+    def voter_set(self) -> raft_pb2.VoterSet:
+        """The voters in this node's log, each with the address at which this node calls it."""
+        voters = []
+        for voter in () if self.raft is None else self.raft.voters:
+            address = self.addresses.configured(voter.node_id) or Endpoint(voter.host, voter.port)
+            voters.append(voter._replace(host=address.host, port=address.port))
+        return voters_to_pb(voters)
+
     async def start(self, stack: AsyncExitStack) -> None:
         """Start the controller and Raft; `stack` stops them."""
-        if self.raft is not None and self.controller is not None:
+        if self.raft is not None and self.controller is not None and self.changes is not None:
             await stack.enter_async_context(self.controller)
             await stack.enter_async_context(self.raft)
+            stack.push_async_callback(self.changes.close)
 
     async def resign(self, successor: int | None = None) -> None:
         """Transfer the leadership of the quorum, so that the other voters need not wait for an election timeout."""
@@ -158,21 +189,6 @@ class NodeQuorum:
             voter.node_id: self.addresses.configured(voter.node_id) or Endpoint(voter.host, voter.port)
             for voter in quorum.voters
         }
-
-    def changes(self) -> QuorumChanges | None:
-        """Create the handler that adds and removes voters while this node leads; None without the controller role."""
-        raft, controller = self.raft, self.controller
-        if raft is None or controller is None:
-            return None
-        return QuorumChanges(
-            raft,
-            cluster_id=self._config.cluster.id,
-            configured=self.addresses.configured,
-            metadata=lambda: controller.committed,
-            channels=self._channels,
-            clock=self._clock,
-            silence_ms_min=self._config.quorum.election_timeout_ms * 3 // 2,
-        )
 
     async def _check_no_older_node(self, image: MetadataImage) -> None:
         """Refuse a migration that would stop a running node. The check at startup knows only the voters."""
@@ -222,7 +238,7 @@ class VoterAddresses:
         return sorted(node_id for node_id in node_ids if self.find(node_id) == endpoint)
 
 
-def raft_config(config: NodeConfig, *, directory_id: bytes) -> RaftConfig:
+def raft_config(config: NodeConfig, *, directory_id: bytes, has_history: bool) -> RaftConfig:
     """Build the Raft settings. The longer timeouts are derived from the election timeout."""
     timeout_ms = config.quorum.election_timeout_ms
     heartbeat_ms = config.quorum.heartbeat_interval_ms
@@ -234,6 +250,7 @@ def raft_config(config: NodeConfig, *, directory_id: bytes) -> RaftConfig:
             Voter(node_id=node_id, host=endpoint.host, port=endpoint.port)
             for node_id, endpoint in initial_voters.items()
         ),
+        has_history=has_history,
         heartbeat_ms=heartbeat_ms,
         election_timeout_ms_min=timeout_ms,
         election_timeout_ms_max=2 * timeout_ms,

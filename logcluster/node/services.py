@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 from logcluster.api.admin_service import AdminServicer
 from logcluster.api.controller_service import ControllerServicer
 from logcluster.api.data.service import DataServicer, serve_fetch_encoded
 from logcluster.api.data.streams import add_data_service
 from logcluster.api.metadata_service import MetadataServicer
 from logcluster.api.node_service import NodeServicer
-from logcluster.api.quorum_description import voters_of
 from logcluster.api.raft_service import RaftService
 from logcluster.api.replication_service import ReplicationServicer, add_replication_service
 from logcluster.api.restore_service import RestoreServicer
@@ -105,9 +102,9 @@ class InternalServices(Component):
             node_id=context.node_id,
             cluster_id=cluster_id,
             incarnation_id=context.incarnation_id,
-            directory_id=context.logs.identity.directory_id,
+            directory_id=context.quorum.directory_id,
             controller=context.quorum.controller_view,
-            voters=None if raft is None else partial(voters_of, raft),
+            voters=None if raft is None else context.quorum.voter_set,
             has_controller=lambda: not context.lifecycle.may_be_fenced(),
             clocks=None if keeper is None else keeper.clocks,
             exchange=None if health is None else health.peers.exchange,

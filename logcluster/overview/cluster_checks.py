@@ -167,13 +167,13 @@ def quorum(before: QuorumFacts | None, now: QuorumFacts, unreachable: Mapping[in
         behind = now.commit_index - voter.match_index
         if voter.disk_lost:
             lost = "restarted with a different disk and cannot vote"
-            step = f"restore the old disk, or run `logcluster cluster quorum replace {voter.node_id}`"
+            step = f"it rejoins by itself; `logcluster cluster quorum replace {voter.node_id} --wait` waits for that"
             results.append(failed("quorum-voter", subject, lost, step))
         elif voter.node_id == now.leader_id:
             results.append(passed("quorum-voter", subject, "leader"))
         elif voter.last_contact_ms is not None and voter.last_contact_ms > VOTER_SILENCE_MS_MAX:
             heard = f"no contact for {voter.last_contact_ms / 1000:.1f} s"
-            step += f"; if its disk is lost, run `logcluster cluster quorum replace {voter.node_id}`"
+            step += f"; if it runs on another disk, `logcluster cluster quorum replace {voter.node_id}` shows the cause"
             results.append(failed("quorum-voter", subject, heard, step))
         elif voter.match_index < committed_before and voter.match_index <= then.match_index:
             found = f"not replicating: stuck {count(behind, 'entry', 'entries')} behind"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import shutil
 import socket
 import subprocess
 import sys
@@ -118,6 +119,37 @@ async def test_second_broker_with_the_same_id_is_refused_and_the_first_goes_on(t
         async with cluster.client() as client, client.producer() as producer:
             await client.admin.create_topic("still-there", partitions=1, replication_factor=1)
             assert (await producer.send("still-there", b"x")).offset == 0
+
+
+async def test_a_copy_of_a_running_voter_is_refused(tmp_path: Path) -> None:
+    async with Cluster(brokers=3) as cluster:
+        await cluster.pause(0)
+        copy = shutil.copytree(cluster.node(0).data_directory, tmp_path / "copy")
+        await cluster.resume(0)
+        plan = write_node(
+            tmp_path,
+            cluster_id=cluster.cluster_id,
+            data_dir=str(copy),
+            node_roles=["controller"],
+            quorum_voters=[f"{node_id}@{cluster.node(node_id).lane_endpoint}" for node_id in range(3)],
+            security_secret_file=str(cluster.node(0).secret_path),
+        )
+
+        assert f"node 0 is already running at {cluster.node(0).lane_endpoint}" in serve_and_fail(plan)
+
+
+async def test_a_voter_with_a_damaged_store_keeps_it_and_votes_again() -> None:
+    async with Cluster(brokers=3) as cluster:
+        data = cluster.node(1).data_directory
+        await cluster.kill(1)
+        (data / "quorum" / "CURRENT").write_bytes(b"MANIF")
+
+        await cluster.start(1)
+
+        assert (data / "quorum.damaged-0" / "CURRENT").read_bytes() == b"MANIF"
+        await cluster.kill(0)
+        async with cluster.client() as client:
+            await client.admin.create_topic("orders", partitions=1, replication_factor=2)
 
 
 def test_data_directory_that_is_a_file_is_refused(tmp_path: Path) -> None:

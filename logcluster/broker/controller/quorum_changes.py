@@ -2,7 +2,7 @@
 
 Only one change runs at a time. A new voter may still be catching up when the response is sent; repeating the
 request reports the progress. Nothing is stored: a new controller knows the voters, and the same request performs
-the remaining steps.
+the remaining steps. A voter that responds from another disk is replaced without a request.
 """
 
 from __future__ import annotations
@@ -17,12 +17,14 @@ import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.core.metadata.image import MetadataImage
-from logcluster.core.raft.messages import Voter
-from logcluster.model.errors import InvalidRequest, NotFound
+from logcluster.core.raft.messages import NO_DIRECTORY, Voter
+from logcluster.model.errors import InvalidRequest, LogClusterError, NotFound
 from logcluster.model.ids import Endpoint
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.scope import FaultHandler, TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
+from logcluster.wire.raft_messages import voters_from_pb
 from logcluster.wire.status import error_from_rpc
 
 log = get_logger("raft")
@@ -31,6 +33,8 @@ ANSWER_MS: Final = 1_000
 """A change that takes longer goes on after the answer."""
 PROBE_TIMEOUT_MS: Final = 1_000
 POLL_MS: Final = 50
+RETRY_MS: Final = 2_000
+"""The pause after an automatic replacement that failed."""
 
 
 class VoterChange(StrEnum):
@@ -87,6 +91,7 @@ class QuorumChanges:
         channels: Channels,
         clock: Clock,
         silence_ms_min: int,
+        on_fault: FaultHandler,
     ) -> None:
         self._raft = raft
         self._cluster_id = cluster_id
@@ -96,6 +101,33 @@ class QuorumChanges:
         self._clock = clock
         self._silence_ms_min = silence_ms_min
         self._running: _Running | None = None
+        self._beginning = asyncio.Lock()
+        self._scope = TaskScope("quorum-changes", on_fault=on_fault)
+        self._replacing: set[int] = set()
+        self._failures: dict[int, str] = {}
+
+    def replace_soon(self, node_id: int) -> None:
+        """Replace a voter in the background, because its node responds from another disk. Safe to repeat."""
+        if node_id not in self._replacing and not self._scope.is_closed:
+            self._replacing.add(node_id)
+            self._scope.spawn(self._replace(node_id), name=f"replace-{node_id}")
+
+    async def _replace(self, node_id: int) -> None:
+        try:
+            while not await self.change(VoterChange.REPLACE, node_id):
+                pass  # each call waits for up to a second
+            self._failures.pop(node_id, None)
+        except LogClusterError as error:
+            if self._failures.get(node_id) != error.message:
+                self._failures[node_id] = error.message
+                log.warning("voter_not_replaced", voter_id=node_id, error=error.message, hint=error.hint)
+            await self._clock.sleep_ms(RETRY_MS)
+        finally:
+            self._replacing.discard(node_id)
+
+    async def close(self) -> None:
+        """Start no further replacement."""
+        await self._scope.close()
 
     async def change(self, change: VoterChange, node_id: int, address: Endpoint | None = None) -> bool:
         """Begin a change, or tell how the same one stands; True when it is done, also when it was before.
@@ -109,21 +141,10 @@ class QuorumChanges:
             Disconnected: leadership was lost; ask again.
         Cancellation: a change that has begun goes on.
         """
-        running = self._running
-        if running is not None and (running.change, running.node_id) != (change, node_id):
-            if not running.end.done():
-                raise InvalidRequest(
-                    f"only one voter can be changed at a time, and node {running.node_id} is still catching up",
-                    hint=("wait for the change to complete; `logcluster cluster quorum describe` shows its progress"),
-                )
-            running = None
+        async with self._beginning:
+            running = await self._find_or_begin(change, node_id, address)
         if running is None:
-            end = await self._begin(change, node_id, address)
-            if end is None:
-                return True
-            end.add_done_callback(_retrieve)
-            running = self._running = _Running(change, node_id, end)
-            log.info("voter_change_begun", change=change.value, voter_id=node_id)
+            return True
         await asyncio.wait([running.end], timeout=ANSWER_MS / 1000)
         if not running.end.done():
             return False
@@ -133,6 +154,23 @@ class QuorumChanges:
         log.info("voter_change_ended", change=change.value, voter_id=node_id, index=running.end.result(), voters=voters)
         return True
 
+    async def _find_or_begin(self, change: VoterChange, node_id: int, address: Endpoint | None) -> _Running | None:
+        running = self._running
+        if running is not None and (running.change, running.node_id) == (change, node_id):
+            return running
+        if running is not None and not running.end.done():
+            raise InvalidRequest(
+                f"only one voter can be changed at a time, and node {running.node_id} is still catching up",
+                hint="wait for the change to complete; `logcluster cluster quorum describe` shows its progress",
+            )
+        end = await self._begin(change, node_id, address)
+        if end is None:
+            return None
+        end.add_done_callback(_retrieve)
+        self._running = _Running(change, node_id, end)
+        log.info("voter_change_begun", change=change.value, voter_id=node_id)
+        return self._running
+
     async def _begin(self, change: VoterChange, node_id: int, address: Endpoint | None) -> asyncio.Future[int] | None:
         """Have the quorum make the change; None when there is nothing to do."""
         known = next((voter for voter in self._raft.voters if voter.node_id == node_id), None)
@@ -140,23 +178,19 @@ class QuorumChanges:
             if known is None:
                 raise self._no_such_voter(node_id)
             return self._raft.remove_voter(node_id)
-        if change is VoterChange.REPLACE and known is None and not self._was_voter(node_id):
+        if change is VoterChange.REPLACE and known is None:
             raise self._no_such_voter(node_id, f"; to add this node, run `logcluster cluster quorum add {node_id}`")
-        voter = await self._look(node_id, self._endpoint(node_id, address), needs_role=change is VoterChange.ADD)
+        voter = await self._look(node_id, self._endpoint(node_id, address))
         if known is not None and known.accepts_directory(voter.directory_id):
             return None
         if known is not None and change is VoterChange.ADD:
             raise InvalidRequest(
                 f"node {node_id} is already a voter, but with a different disk",
-                hint=f"if the old disk is permanently lost, run `logcluster cluster quorum replace {node_id}`",
+                hint=f"run `logcluster cluster quorum replace {node_id} --wait` to wait for its replacement",
             )
         if known is not None:
             await self._until_silent(node_id)
         return self._raft.add_voter(voter)
-
-    def _was_voter(self, node_id: int) -> bool:
-        """A controller that fell may have left a replacement half done: the lost disk is out, the new one not in."""
-        return self._configured(node_id) is not None or self._raft.find_peer(node_id) is not None
 
     def _no_such_voter(self, node_id: int, hint: str = "") -> NotFound:
         return NotFound(f"node {node_id} is not a voter", hint=f"the voters are {_listed(self._raft.voters)}{hint}")
@@ -186,7 +220,7 @@ class QuorumChanges:
             )
         return Endpoint(broker.host, broker.lane_port)
 
-    async def _look(self, node_id: int, endpoint: Endpoint, *, needs_role: bool) -> Voter:
+    async def _look(self, node_id: int, endpoint: Endpoint) -> Voter:
         """Ask the node which disk it runs on."""
         stub: controller_pb2_grpc.NodeServiceAsyncStub = controller_pb2_grpc.NodeServiceStub(
             self._channels.channel(endpoint)
@@ -207,12 +241,20 @@ class QuorumChanges:
                 f"the node at {endpoint} is node {answer.node_id}, not node {node_id}",
                 hint="check the node id and its address",
             )
-        if needs_role and not answer.is_controller:
+        if not answer.is_controller:
             raise InvalidRequest(
                 f"node {node_id} does not have the controller role",
                 hint=(
                     "on that node, add `controller` to `node.roles` and the node itself to `quorum.voters`; "
                     "restart it, then try again"
+                ),
+            )
+        if _is_other_history(voters_from_pb(answer.voters), self._raft.voters):
+            raise InvalidRequest(
+                f"the metadata of node {node_id} shares no voter with this quorum, so it may be another cluster's",
+                hint=(
+                    "check which volume is mounted on every voter; if this quorum is the right one, stop that node, "
+                    "move the `quorum` directory out of its `data.dir`, and start it again"
                 ),
             )
         return Voter(node_id, answer.directory_id, endpoint.host, endpoint.port)
@@ -223,6 +265,17 @@ class QuorumChanges:
             if self._raft.peer_silences_ms().get(node_id, self._silence_ms_min) >= self._silence_ms_min:
                 return
             await self._clock.sleep_ms(POLL_MS)
+
+
+def _is_other_history(theirs: Sequence[Voter], ours: Sequence[Voter]) -> bool:
+    """Whether a log must not be overwritten with ours. Quorums that were bootstrapped separately share no disk.
+
+    They can have the same cluster ID, for example if all voters were once started on empty volumes by mistake.
+    """
+    disks = {voter.node_id: voter.directory_id for voter in ours if voter.directory_id != NO_DIRECTORY}
+    return bool(theirs) and not any(
+        one.node_id in disks and one.accepts_directory(disks[one.node_id]) for one in theirs
+    )
 
 
 def _listed(voters: Sequence[Voter]) -> str:

@@ -5,16 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-import grpc
-
 from logcluster.broker.metadata.controller_client import Channels
+from logcluster.broker.metadata.probes import probe_all
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MIN
 from logcluster.model.errors import UnsupportedVersion
 from logcluster.model.ids import Endpoint
-from logcluster.runtime.scope import TaskScope
-from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb, controller_pb2_grpc
+from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb
 
-PROBE_TIMEOUT_MS: Final = 1_000
 _STOP_ALL: Final = "stop all nodes, install this version on each, and then start them"
 
 
@@ -27,10 +24,7 @@ async def older_nodes(
     releases read it from whichever distribution is installed.
     """
     request = pb.ProbeRequest(cluster_id=cluster_id, report=pb.NodeReport(node_id=node_id))
-    async with TaskScope("older-nodes") as scope:
-        probes = [scope.spawn(_probe(channels, endpoint, request), name=str(endpoint)) for endpoint in endpoints]
-        responses = [await probe for probe in probes]
-    return [response for response in responses if response is not None and not response.HasField("report")]
+    return [response for response in await probe_all(channels, endpoints, request) if not response.HasField("report")]
 
 
 def refusal(older: pb.ProbeResponse) -> UnsupportedVersion:
@@ -46,11 +40,3 @@ def level_refusal(controller_id: int | None, feature_level: int) -> UnsupportedV
         f"{FEATURE_LEVEL_MIN}",
         hint=_STOP_ALL,
     )
-
-
-async def _probe(channels: Channels, endpoint: Endpoint, request: pb.ProbeRequest) -> pb.ProbeResponse | None:
-    stub: controller_pb2_grpc.NodeServiceAsyncStub = controller_pb2_grpc.NodeServiceStub(channels.channel(endpoint))
-    try:
-        return await stub.Probe(request, timeout=PROBE_TIMEOUT_MS / 1000)
-    except grpc.aio.AioRpcError:
-        return None

@@ -20,11 +20,11 @@ from logcluster.broker.raft.ports import (
     RaftListener,
     RaftPeer,
     ask_peer,
-    awaited_change,
     hindrance,
     is_refused,
     log_bootstrap_event,
     refusal_error,
+    waits_to_be_added,
 )
 from logcluster.broker.raft.writer import RaftWriter
 from logcluster.core.raft.config import RaftConfig
@@ -71,6 +71,7 @@ from logcluster.core.raft.messages import (
 from logcluster.core.raft.node import RaftNode
 from logcluster.model.errors import (
     Disconnected,
+    InconsistentVoterSet,
     InvalidRequest,
     LogClusterError,
     NotController,
@@ -115,6 +116,8 @@ class RaftDriver:
     ) -> None:
         self.allowance_ms: Callable[[], int] = int
         """See `Tick.allowance_ms`."""
+        self.on_other_disk: Callable[[int], None] = lambda _node_id: None
+        """Called on the leader whenever a node rejects a request that is addressed to another of its disks."""
         self._config = config
         self._store = store
         self._disk = disk
@@ -240,9 +243,9 @@ class RaftDriver:
         return self._node is not None and is_refused(self._node)
 
     @property
-    def awaited_change(self) -> str | None:
-        """The change of the voters, "add" or "replace", that would let this node in; None unless it is refused."""
-        return awaited_change(self._node) if self._node is not None else None
+    def waits_to_be_added(self) -> bool:
+        """Whether this node is not among the voters, so that only an operator can let it in."""
+        return self._node is not None and waits_to_be_added(self._node)
 
     @property
     def is_outside(self) -> bool:
@@ -472,7 +475,10 @@ class RaftDriver:
             response = await ask_peer(self._peers(to), request, timeout_ms=timeout_ms)
         except (LogClusterError, OSError) as error:
             log.debug("raft_request_failed", request=type(request).__name__, peer_id=to, error=str(error))
-            self._step(RequestFailed(peer_id=to, request=request))
+            has_other_disk = isinstance(error, InconsistentVoterSet)
+            self._step(RequestFailed(peer_id=to, request=request, has_other_disk=has_other_disk))
+            if has_other_disk and self.is_leader:
+                self.on_other_disk(to)
             return
         self._step(ResponseReceived(peer_id=to, request=request, response=response))
 

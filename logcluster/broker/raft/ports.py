@@ -166,9 +166,7 @@ _REFUSAL_HINTS: dict[RefusalReason, str] = {
         "check that the node is running and that the leader can reach its lane port, then try again"
     ),
     RefusalReason.VOTER_ANSWERS: "two nodes are running with this id; stop the wrong one",
-    RefusalReason.NO_MAJORITY: (
-        "first start or replace the unavailable voters; `logcluster cluster quorum describe` lists them"
-    ),
+    RefusalReason.NO_MAJORITY: ("first start the unavailable voters; `logcluster cluster quorum describe` lists them"),
 }
 
 
@@ -199,7 +197,7 @@ def hindrance(node: RaftNode) -> str | None:
     if report is not None:
         return bootstrap_reason(report)
     if is_refused(node):
-        return f"this node is registered as a voter with a different disk; next: {_replace(node.node_id)}"
+        return f"this disk is not a voter yet; next: {_READMISSION}"
     if node.strangers:
         return f"{_voters(node.strangers)} restarted with an empty disk and cannot vote"
     return None
@@ -208,35 +206,33 @@ def hindrance(node: RaftNode) -> str | None:
 def is_refused(node: RaftNode) -> bool:
     """Whether the voters know another disk of this node, or not this node."""
     if node.bootstrap_report is not None:
-        return any(
-            obstacle in {Obstacle.NOT_A_VOTER, Obstacle.NOT_ADDED} for _, obstacle in node.bootstrap_report.obstacles
-        )
-    return any(voter.node_id == node.node_id for voter in node.voters) and not node.is_voter
+        return not _obstacles(node).isdisjoint({Obstacle.NOT_A_VOTER, Obstacle.NOT_ADDED, Obstacle.HAS_HISTORY})
+    return node.is_catching_up or (any(voter.node_id == node.node_id for voter in node.voters) and not node.is_voter)
 
 
-def awaited_change(node: RaftNode) -> str | None:
-    """The change of the voters, "add" or "replace", that would let a refused node vote."""
-    if not is_refused(node):
-        return None
-    obstacles = () if node.bootstrap_report is None else node.bootstrap_report.obstacles
-    return "add" if any(obstacle is Obstacle.NOT_ADDED for _, obstacle in obstacles) else "replace"
+def waits_to_be_added(node: RaftNode) -> bool:
+    """Whether the voters do not know this node at all."""
+    return Obstacle.NOT_ADDED in _obstacles(node)
 
 
-def _replace(node_id: int) -> str:
-    return f"run `logcluster cluster quorum replace {node_id}`, unless the old disk can be restored"
+def _obstacles(node: RaftNode) -> set[Obstacle]:
+    report = node.bootstrap_report
+    return set() if report is None else {obstacle for _, obstacle in report.obstacles}
 
 
 def _voters(node_ids: Sequence[int]) -> str:
     return f"voter{'s' if len(node_ids) > 1 else ''} {', '.join(str(node_id) for node_id in node_ids)}"
 
 
+_READMISSION: Final = (
+    "the active controller makes the new disk a voter once it has caught up; if a majority of the voters lost their "
+    'disks, mount those disks again or see "A majority of voters has lost its disks" in docs/recovery.md'
+)
 _NEXT_STEPS: dict[Obstacle, str] = {
-    Obstacle.NOT_A_VOTER: (
-        "this node will not bootstrap a new cluster; {replace}; if a majority of the voters lost their disks, stop "
-        "the empty nodes and restore a majority of the disks"
-    ),
+    Obstacle.NOT_A_VOTER: _READMISSION,
     Obstacle.NOT_ADDED: "run `logcluster cluster quorum add {node_id}` to make this node a voter",
-    Obstacle.LOST_STORE: "restore the `quorum` directory in `data.dir`, or empty `data.dir` and replace this voter",
+    Obstacle.LOST_STORE: "stop this node, move the `quorum` directory out of `data.dir`, and start it again",
+    Obstacle.HAS_HISTORY: _READMISSION,
     Obstacle.OTHER_VOTERS: (
         "check that `quorum.voters` is the same on all voters; if no voter ever had a leader, empty all their disks"
     ),
@@ -250,14 +246,12 @@ _NEXT_STEPS: dict[Obstacle, str] = {
 def next_steps(report: BootstrapReport, node_id: int) -> str:
     """What an operator can do about the obstacles that this node has found."""
     steps = dict.fromkeys(_NEXT_STEPS[obstacle] for _, obstacle in report.obstacles)
-    return "; ".join(steps).format(replace=_replace(node_id), node_id=node_id)
+    return "; ".join(steps).format(node_id=node_id)
 
 
 def stranger_warning(node_id: int) -> str:
     """What to know of a voter that came back with another, empty disk."""
-    return (
-        f"voter {node_id} restarted with an empty disk and does not count towards a majority; next: {_replace(node_id)}"
-    )
+    return f"voter {node_id} restarted with an empty disk and does not count towards a majority; next: {_READMISSION}"
 
 
 def log_bootstrap_event(effect: BootstrapChanged | StrangerNoticed | EntriesLost, node_id: int) -> None:

@@ -373,7 +373,7 @@ async def cluster_health(settings: Settings) -> None:
             _what_is_wrong(health),
             exit_code=ExitCode.UNAVAILABLE,
             hint="for details, run `logcluster broker ls` and `logcluster partition ls --unhealthy`"
-            + (f"; {quorum.REPLACE_HINT}" if health["missing_voters"] and not is_impaired else "")
+            + (f"; {quorum.MISSING_VOTERS_HINT}" if health["missing_voters"] and not is_impaired else "")
             + ("; `logcluster queue describe GROUP` shows why a queue is stalled" if stalled else "")
             + ("; `logcluster doctor` shows what to do about a broker's problem" if warnings or is_impaired else ""),
         )

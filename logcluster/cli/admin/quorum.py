@@ -22,7 +22,7 @@ app = new_group(
     "Voters change one at a time. A change that would leave the quorum without a majority is rejected."
 )
 
-REPLACE_HINT: Final = "start the missing voters; if a disk is lost, run `logcluster cluster quorum replace NODE_ID`"
+MISSING_VOTERS_HINT: Final = "start the missing voters; one that has lost its disk rejoins on an empty one"
 
 NodeArgument = Annotated[int, typer.Argument(metavar="NODE_ID", min=0, help="Node id.")]
 AddressOption = Annotated[
@@ -70,8 +70,8 @@ async def quorum_replace(
 ) -> None:
     """Replace a voter's lost disk with its new one.
 
-    First start the node on an empty disk; it waits for this command. Never use the old disk again. If the command is
-    interrupted, run it again to complete the change.
+    The active controller does this by itself when the node is started on an empty disk. Use the command to wait for
+    the change, or to see what prevents it. It is always safe to repeat.
     """
     async with open_client(settings) as client:
         is_done = await client.admin.replace_voter(node_id, address=address, wait=wait)

@@ -91,6 +91,9 @@ RacksOption = Annotated[
 OldCopiesOption = Annotated[
     bool | None, typer.Option("--old-copies", help="Also restart nodes from old copies of their disks.")
 ]
+DamagedFilesOption = Annotated[
+    bool | None, typer.Option("--damaged-files", help="Also restart nodes with one damaged file of any kind.")
+]
 RoutingOption = Annotated[
     bool | None, typer.Option("--routing", help="Publish and consume through exchanges and named queues.")
 ]
@@ -189,6 +192,7 @@ def run(  # noqa: PLR0913  (one per option)
     moves: MovesOption = None,
     racks: RacksOption = None,
     old_copies: OldCopiesOption = None,
+    damaged_files: DamagedFilesOption = None,
     routing: RoutingOption = None,
     mqtt: MqttOption = None,
     sqs: SqsOption = None,
@@ -220,6 +224,7 @@ def run(  # noqa: PLR0913  (one per option)
         moves=moves,
         racks=racks,
         old_copies=old_copies,
+        damaged_files=damaged_files,
         routing=routing,
         mqtt=mqtt,
         sqs=sqs,
@@ -254,8 +259,7 @@ def _options(**given: object) -> dict[str, Any]:
     """Options of a run that were given; the others keep the defaults of `RunOptions`."""
     if given.get("standby"):
         names = ("moves", "racks", "routing", "mqtt", "sqs", "tiering", "backup", "messaging")
-        others = [f"--{name}" for name in names if given.get(name)]
-        others += ["--old-copies"] if given.get("old_copies") else []
+        others = [f"--{name.replace('_', '-')}" for name in (*names, "old_copies", "damaged_files") if given.get(name)]
         if others or given.get("mode") == "beyond":
             conflict = others[0] if others else "--mode beyond"
             raise typer.BadParameter(f"--standby has its own workload and cannot be combined with {conflict}")

@@ -31,6 +31,7 @@ OPTION_NAMES: Final = {
     "moves": "--moves",
     "racks": "--racks",
     "old_copies": "--old-copies",
+    "damaged_files": "--damaged-files",
     "routing": "--routing",
     "mqtt": "--mqtt",
     "sqs": "--sqs",

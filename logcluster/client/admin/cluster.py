@@ -546,6 +546,8 @@ class Admin:
     ) -> bool:
         """Restore a voter that lost its disk, using the disk that it runs on now.
 
+        The active controller does this by itself. Call this method to wait for it, or to learn what prevents it.
+
         Args:
             node_id: The id of the node.
             address: The lane address of the node, as `HOST:PORT`. Required if the node is neither a broker nor listed

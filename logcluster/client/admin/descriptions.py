@@ -61,7 +61,7 @@ class VoterFacts:
     last_contact_ms: int | None
     """Milliseconds since the leader last heard from the node. `None` for the leader itself."""
     disk_lost: bool = False
-    """Whether the node runs on a new disk. It cannot vote until `Admin.replace_voter` is called."""
+    """Whether the node runs on a new disk. It cannot vote until that disk has caught up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -157,7 +157,7 @@ def test_health_names_the_missing_voters_and_the_command(monkeypatch: pytest.Mon
     shown = run(monkeypatch, FakeClient(described=DISK_LOST), "health")
     assert shown.exit_code == 5
     assert "missing quorum voters: 2 (silent), 3 (disk lost)" in shown.stderr
-    assert "logcluster cluster quorum replace NODE_ID" in shown.stderr
+    assert "start the missing voters" in shown.stderr
 
 
 def test_health_is_not_good_because_one_may_not_see_it(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -102,7 +102,7 @@ class Cluster:
     async def add_voters(self, *node_ids: int) -> None:
         async with self.connect() as client:
             for node_id in node_ids:
-                assert await client.admin.replace_voter(node_id, wait=True)
+                assert await client.admin.add_voter(node_id, wait=True)
             assert [voter.node_id for voter in (await client.admin.describe_quorum()).voters] == list(VOTERS)
 
     async def fail_over(self, *victims: int) -> None:

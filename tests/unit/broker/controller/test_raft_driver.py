@@ -397,7 +397,7 @@ async def test_empty_stores_beside_a_history_are_reported_and_elect_nobody(
     assert [driver.term for driver in drivers] == [0, 0]
     warnings = [line for line in caplog.messages if line.startswith("quorum_not_founded reason=voter 3: this disk")]
     assert len(warnings) == 2, "one of each of the two"
-    assert all("hint=restore the `quorum` directory" in warning for warning in warnings)
+    assert all("move the `quorum` directory out of `data.dir`" in warning for warning in warnings)
 
 
 async def test_a_listener_that_takes_many_turns_keeps_nobody_waiting_and_leads_only_when_it_is_done(
