@@ -33,7 +33,7 @@ from logcluster.sim.backup.records import TopicRecords
 from logcluster.sim.backup.sqs import SqsMessages
 from logcluster.sim.backup.workload import BackupWorkload
 from logcluster.sim.event_loop import SimulationDeadlock, SimulationError, SimulationTimeUp
-from logcluster.sim.faults import old_copies
+from logcluster.sim.faults import file_damage, old_copies
 from logcluster.sim.faults.allowed_damage import AllowedDamage
 from logcluster.sim.faults.cluster_view import ClusterView
 from logcluster.sim.faults.injector import Injector
@@ -42,7 +42,6 @@ from logcluster.sim.faults.swarm import draw_plan
 from logcluster.sim.findings import Finding
 from logcluster.sim.invariants import Invariants, check_at_rest
 from logcluster.sim.log_capture import captured
-from logcluster.sim.operator import Operator
 from logcluster.sim.retention import wait_for_retention
 from logcluster.sim.settings import draw_world_options
 from logcluster.sim.standby.drill import Drill
@@ -120,6 +119,7 @@ Part = Literal[
     "tiering",
     "standby",
     "old_copies",
+    "damaged_files",
     "backup",
     "messaging",
 ]
@@ -149,6 +149,7 @@ class RunOptions:
         standby: run two clusters, one of which follows the other. Such a run has its own workload and phases.
         tiering: topics are tiered, and the object store has faults of its own.
         old_copies: nodes return with old copies of their disks, in addition to the faults that the seed draws.
+        damaged_files: likewise, nodes restart with one damaged file of any kind.
         backup: take a backup during the faults, and restore it. It implies `routing`, `mqtt` and `sqs`.
         messaging: clients of MessagingService send, subscribe, work and transact through random brokers.
     """
@@ -171,6 +172,7 @@ class RunOptions:
     standby: bool = False
     tiering: bool = False
     old_copies: bool = False
+    damaged_files: bool = False
     backup: bool = False
     messaging: bool = False
 
@@ -257,6 +259,8 @@ def _run_cluster(options: RunOptions) -> RunResult:
         plan = _draw_plan(options)
         if _needs(options, "old_copies"):
             plan = old_copies.with_old_copies(plan, random.Random(f"{options.seed}/old-copies"))
+        if options.damaged_files:
+            plan = file_damage.with_damaged_files(plan, random.Random(f"{options.seed}/damaged-files"))
     kafka = _draw_kafka(options)
     world = World(options.seed, replace(world_options, serves_kafka=kafka is not None))
     workload_options = replace(_draw_workload(options, world), kafka=kafka, moves=_needs(options, "moves"))
@@ -280,7 +284,6 @@ def _run_cluster(options: RunOptions) -> RunResult:
         parts.backup = _backup_beside(parts)
         names += parts.backup.clients()
     world.on_unexpected = _note_unexpected(parts)
-    world.on_disk_lost = Operator(world).disk_lost
     world.on_old_copy = invariants.excuse_weak_topics
     with contextlib.ExitStack() as stack:
         log = stack.enter_context(captured(world))
@@ -541,6 +544,8 @@ def not_converged(world: World, excused: frozenset[str]) -> list[str]:
     inactive = [f"{node.name} is {node.state}" for node in members if not node.is_active]
     if inactive:
         return inactive
+    if outside := ClusterView(world).voters_without_vote():
+        return [f"{world.nodes[node_id].name} has not got its vote back" for node_id in outside]
     images = [node.node.loader.image for node in members if node.node is not None]
     if len({image.offset for image in images}) > 1:
         return [f"metadata offsets differ: {[image.offset for image in images]}"]

@@ -21,6 +21,7 @@ from logcluster.sim.clock import SimulatedClock
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.sim.process import Process
 from logcluster.sim.stores import SimulatedDiskExecutor, StoreHandle
+from logcluster.storage.damaged_files import damage_error
 from logcluster.storage.kv_store import KeyValueStore, MemoryKeyValueStore
 
 if TYPE_CHECKING:
@@ -34,6 +35,9 @@ AMQP_PORT: Final = 7074
 MQTT_PORT: Final = 7075
 SQS_PORT: Final = 7076
 STOP_TIMEOUT_MS: Final = 30_000
+DATA_DIRECTORY: Final = "/data"
+_DAMAGED_STORE_MARK: Final = "damaged"
+"""Stores are not on the simulated disk. A damaged one is represented there by a directory with this entry."""
 
 State = Literal["down", "starting", "running", "stopping"]
 
@@ -191,8 +195,14 @@ class SimulatedNode:
         self.disk.incarnation = incarnation
         self.disk.now_ms = self.clock.now_ms
         self.stores.clear()
-        if self._world.on_disk_lost is not None:
-            self._world.on_disk_lost(self.node_id)
+
+    def damage_store(self, name: str) -> None:
+        """Lose a store's contents, and let it fail to open until its directory is gone; only while the node is down."""
+        self._world.timeline.note("store_damaged", node=self.name, store=name)
+        self.stores.pop(name, None)
+        self.disk.make_dir(f"{DATA_DIRECTORY}/{name}/{_DAMAGED_STORE_MARK}")
+        for path in (f"{DATA_DIRECTORY}/{name}", DATA_DIRECTORY):
+            self.disk.sync_dir(path)
 
     def copy_disk(self) -> DiskCopy:
         """Take a snapshot of the machine's disk, whether the node runs or not."""
@@ -261,6 +271,8 @@ class SimulatedNode:
 
     def _build(self, process: Process) -> Node:
         def open_store(path: str) -> KeyValueStore:
+            if self.disk.exists(f"{path}/{_DAMAGED_STORE_MARK}"):
+                raise damage_error(path, "injected damage")
             return StoreHandle(self._store(path.rpartition("/")[2]), self.disk, path)
 
         open_objects = self._world.open_object_store
@@ -287,7 +299,7 @@ class SimulatedNode:
             "cluster": {"id": options.cluster_id},
             "node": {"id": self.node_id},
             "quorum": {"voters": voters},
-            "data": {"dir": "/data"},
+            "data": {"dir": DATA_DIRECTORY},
             "scrub": {"enabled": False},  # its task would change what existing seeds do
             "listeners": {"host": self.name, "grpc_port": GRPC_PORT, "lane_port": LANE_PORT, "http_port": HTTP_PORT},
         }

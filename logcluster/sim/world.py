@@ -128,7 +128,6 @@ class World:
         self.observers: list[Observer] = []
         self.identity: Credentials | None = None
         """The credentials of the clients that `connect` makes."""
-        self.on_disk_lost: Callable[[int], None] | None = None
         """Called with a node whose disk was replaced by an empty one."""
         self.on_old_copy: Callable[[], None] | None = None
         """Called when a disk was replaced by an old copy."""

@@ -11,12 +11,12 @@ or a full disk costs no copy. Each kind of damage costs the following:
     indexes, epochs, snapshots, markers         nothing: they are derived, rebuilt, and never trusted alone
     a failed sync                               a copy, until the directory is restarted and all is in sync again
     an old copy of a disk                       a copy, until all is in sync again; for voters, see `old_copies`
-    a lost disk                                 a copy, and permanently a voter: a node with a new disk is a different
-                                                voter, and a majority of the voters must keep their disks
+    a lost disk                                 a copy, and a voter until it is replaced; in one run, a majority of the
+                                                voters keeps its disks. A damaged voter's store counts the same.
 
 Above the recovery point, a damaged batch looks like a torn write that was never acknowledged, and is truncated.
-Detection is not guaranteed there, so `damage` never touches that range. A damaged identity file stops its node until an
-operator repairs it, so that fault is not injected either. The idea comes from TigerBeetle's fault atlas.
+Detection is not guaranteed there, so only `file_damage` touches that range, and counts it as an old copy of the disk.
+The idea comes from TigerBeetle's fault atlas.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ class AllowedDamage:
 
     @property
     def lost_voter_ids(self) -> list[int]:
-        """Voters that lost their disk, ascending; they vote no more."""
+        """Voters that lost their disk, ascending."""
         return sorted(self._lost_voters)
 
     def refusal(self, node_ids: Iterable[int], damage_class: DamageClass) -> str | None:

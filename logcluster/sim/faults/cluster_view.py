@@ -70,6 +70,17 @@ class ClusterView:
             for _, registration in _partitions(self.image())
         )
 
+    def voters_without_vote(self) -> list[int]:
+        """The running nodes that a leader of the quorum lists as voters, but with another disk."""
+        nodes = {node_id: node for node_id in self.node_ids if (node := self.running(node_id)) is not None}
+        leaders = [node.raft for node in nodes.values() if node.raft is not None and node.raft.is_leader]
+        return [
+            voter.node_id
+            for leader in leaders
+            for voter in leader.voters
+            if voter.node_id in nodes and not voter.accepts_directory(nodes[voter.node_id].context.quorum.directory_id)
+        ]
+
     def is_active(self, node_id: int) -> bool:
         """The node runs, its log directory works, and the cluster counts on this very process and disk of it."""
         node = self.running(node_id)

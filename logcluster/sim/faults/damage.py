@@ -115,7 +115,13 @@ def damage_derived(disk: SimulatedDisk, rng: random.Random, *, which: str, how: 
     if not paths:
         raise NothingToDamage(f"there is no {which} file")
     path = rng.choice(paths)
-    size_bytes = len(disk.content(path))
+    return damage_file(disk, rng, path, how=how, size_bytes=len(disk.content(path)))
+
+
+def damage_file(
+    disk: SimulatedDisk, rng: random.Random, path: str, *, how: str, size_bytes: int
+) -> tuple[DamagedBytes, ...]:
+    """Flip a bit within the first `size_bytes` of a file, cut it short there, or remove it."""
     if how == "flip":
         position = rng.randrange(size_bytes)
         disk.flip_bit(path, position * 8 + rng.randrange(8))

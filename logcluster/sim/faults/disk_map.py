@@ -68,6 +68,11 @@ class DiskMap:
             if self._disk.is_dir(below):
                 yield from self._walk(below)
 
+    def files(self) -> list[str]:
+        """Paths of all files that are not empty."""
+        paths = (f"{path}/{name}" for path in self._walk("") for name in self._disk.list(path))
+        return [path for path in paths if not self._disk.is_dir(path) and self._disk.content(path).strip(b"\0")]
+
     def partition_directories(self) -> list[str]:
         """Paths of the partitions' logs that are in use; quarantined and deleted ones are not."""
         directory = self.log_directory()

@@ -59,6 +59,7 @@ class FaultKind(StrEnum):
     DERIVED_DAMAGE = "derived-damage"
     WIPE = "wipe"
     JOURNAL_DAMAGE = "journal-damage"
+    FILE_DAMAGE = "file-damage"
     OLD_COPY = "old-copy"
 
 
@@ -311,6 +312,11 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
         _X,
         "cut the power of {targets}, damage a journal entry ({how}), restart after {duration_ms} ms",
         arguments={"how": ArgumentSpec("flip", choices=("flip", "cut"))},
+    ),
+    FaultKind.FILE_DAMAGE: KindSpec(
+        _X,
+        "cut the power of {targets}, damage ({how}) one file or store ({file}), restart after {duration_ms} ms",
+        arguments={"file": ArgumentSpec("any"), "how": ArgumentSpec("flip", choices=("flip", "cut"))},
     ),
     FaultKind.OLD_COPY: KindSpec(
         _X,

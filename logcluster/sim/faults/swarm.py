@@ -29,7 +29,7 @@ FAULTS_PER_WINDOW_MAX: Final = 4
 DAMAGE_FAULTS_MAX: Final = 3
 SHARED_MACHINES_FROM: Final = 6
 """So many brokers, or more, run two on each machine, and what may strike all may strike a machine as a whole."""
-ON_REQUEST: Final = frozenset({FaultKind.OLD_COPY, FaultKind.JOURNAL_DAMAGE})
+ON_REQUEST: Final = frozenset({FaultKind.OLD_COPY, FaultKind.JOURNAL_DAMAGE, FaultKind.FILE_DAMAGE})
 """Kinds that a flag adds to a plan. One more kind in the swarm would change the plan of every known seed."""
 
 # Whom faults are aimed at, and how often (relative weights): roles more than random nodes.
@@ -169,6 +169,11 @@ RECIPES: Final[Mapping[FaultKind, Recipe]] = {
     ),
     FaultKind.WIPE: Recipe(DAMAGE_AIMS, (50, 2_000)),
     FaultKind.JOURNAL_DAMAGE: Recipe(DAMAGE_AIMS, (2, 400), lambda rng: {"how": rng.choice(("flip", "cut"))}),
+    FaultKind.FILE_DAMAGE: Recipe(
+        {**DAMAGE_AIMS, "controller": 2},
+        (2, 400),
+        lambda rng: {"file": rng.choice(("any", "any", "quorum")), "how": rng.choice(("flip", "cut"))},
+    ),
     FaultKind.OLD_COPY: Recipe(
         {**DAMAGE_AIMS, "controller": 2},
         (300, 2_500),

@@ -33,7 +33,6 @@ from logcluster.sim.faults.injector import Injector
 from logcluster.sim.faults.plan import Plan
 from logcluster.sim.findings import Finding, Source
 from logcluster.sim.invariants import Invariants
-from logcluster.sim.operator import Operator
 from logcluster.sim.standby import applications, book, verdicts
 from logcluster.sim.standby.commands import Follower, Promoter, trouble
 from logcluster.sim.standby.site import Role, Site
@@ -93,7 +92,6 @@ class Drill:
     def _site(self, world: World, role: Role) -> Site:
         invariants = Invariants(world, on_finding=self._stop)
         world.observers.append(invariants)
-        world.on_disk_lost = Operator(world).disk_lost
         world.on_unexpected = lambda what, error: self._report("unexpected-error", f"{what}: {error!r}", "crash")
         return Site(world, invariants, role)
 

@@ -124,7 +124,7 @@ def test_without_the_founding_the_cluster_is_silently_replaced_by_an_empty_one(s
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_lost_minority_is_no_voter_and_hinders_nobody(seed: int) -> None:
+def test_a_lost_minority_hinders_nobody(seed: int) -> None:
     async def main(world: World) -> None:
         await started_with_topic(world)
         lose_disks(world, 1)
@@ -135,7 +135,7 @@ def test_a_lost_minority_is_no_voter_and_hinders_nobody(seed: int) -> None:
         term, leader_id = term_and_leader(world.nodes[0])
         assert leader_id in (0, 2)
         assert term > 2
-        assert term_and_leader(world.nodes[1]) == (0, None)
+        await world.wait(lambda: not reasons(world.nodes[1]), timeout_ms=10_000, what="it votes again")
 
     findings, log = run(main, seed=seed)
     assert not findings

@@ -1,4 +1,4 @@
-"""Whole nodes: the command replaces a voter that lost its disk, and the quorum can do without another one again."""
+"""Whole nodes: voters are added and removed by command, and one that lost its disk returns by itself."""
 
 from __future__ import annotations
 
@@ -8,10 +8,16 @@ from typing import Any
 import pytest
 
 from logcluster.client.client import Client
+from logcluster.core.raft.messages import NO_DIRECTORY
 from logcluster.model.errors import InvalidRequest, NotFound
+from logcluster.sim.faults.cluster_view import ClusterView
 from logcluster.sim.findings import Finding
 from logcluster.sim.invariants import Invariants
+from logcluster.sim.log_capture import captured
+from logcluster.sim.simulated_node import DiskCopy, SimulatedNode
 from logcluster.sim.world import World, WorldOptions
+from logcluster.storage.checkpoints import IDENTITY_FILES
+from logcluster.storage.raft_store import RaftStore
 
 Main = Callable[[World], Coroutine[Any, Any, None]]
 
@@ -47,13 +53,62 @@ def down(world: World, node_id: int) -> None:
     world.nodes[node_id].keep_down = True
 
 
-async def lose_disk(world: World, node_id: int) -> None:
-    """The node comes back on an empty disk, and says that it waits."""
+def lose_disk(world: World, node_id: int) -> None:
     down(world, node_id)
     world.nodes[node_id].wipe()
     world.nodes[node_id].start()
-    command = f"`logcluster cluster quorum replace {node_id}`"
-    await world.wait(lambda: command in reasons(world, node_id), timeout_ms=10_000, what="it says what it waits for")
+
+
+async def until_whole(world: World) -> None:
+    """Wait until every node is ready and votes with the disk that it has."""
+
+    def is_whole() -> bool:
+        is_ready = all(machine.is_active and not reasons(world, node_id) for node_id, machine in world.nodes.items())
+        return is_ready and not ClusterView(world).voters_without_vote()
+
+    await world.wait(is_whole, timeout_ms=30_000, what="every node is ready")
+
+
+async def write(world: World, topic: str, replicas: list[int]) -> None:
+    async def create_and_send(client: Client) -> None:
+        await client.admin.create_topic(topic, assignments=[replicas])
+        async with client.producer() as producer:
+            await producer.send(topic, b"kept")
+
+    await ask(world, create_and_send)
+
+
+async def assert_kept(world: World, *topics: str) -> None:
+    async def read(client: Client) -> None:
+        for topic in topics:
+            async with client.consumer(topic, start="earliest", until="end") as consumer:
+                assert [record.value async for record in consumer] == [b"kept"]
+
+    await ask(world, read)
+
+
+async def started_with_records(world: World) -> None:
+    await world.start()
+    await write(world, "orders", [0, 1, 2])
+    await write(world, "single", [1])
+
+
+def exchange_volume(world: World, node_id: int, volume: DiskCopy | None = None) -> DiskCopy:
+    """Restart a node on another volume, by default an empty one, and return the one that it had."""
+    machine = world.nodes[node_id]
+    down(world, node_id)
+    former = machine.copy_disk()
+    if volume is None:
+        machine.wipe()
+    else:
+        machine.restore_disk(volume, with_quorum=True)
+    machine.start()
+    return former
+
+
+def damage_identity(machine: SimulatedNode) -> None:
+    for name in IDENTITY_FILES:
+        machine.disk.flip_bit(f"/data/{name}", 200)
 
 
 def reasons(world: World, node_id: int) -> str:
@@ -74,12 +129,9 @@ def test_a_voter_without_its_disk_is_replaced_and_another_may_fail(seed: int) ->
     async def main(world: World) -> None:
         await world.start()
         lost = (leader_of(world) + seed) % 3  # With seed 0 it is the leader.
-        await lose_disk(world, lost)
-        described = await ask(world, lambda client: client.admin.describe_quorum())
-        assert [voter.node_id for voter in described.voters if voter.disk_lost] == [lost]
-        assert await ask(world, lambda client: client.admin.replace_voter(lost))
-        await world.wait(lambda: not reasons(world, lost), timeout_ms=20_000, what="it is ready")
-        assert await ask(world, lambda client: client.admin.replace_voter(lost)), "again: there is nothing to do"
+        lose_disk(world, lost)
+        await until_whole(world)
+        assert await ask(world, lambda client: client.admin.replace_voter(lost)), "there is nothing to do"
         down(world, (lost + 1) % 3)
         await can_change_metadata(world, "orders")
         world.nodes[lost].crash()
@@ -89,26 +141,163 @@ def test_a_voter_without_its_disk_is_replaced_and_another_may_fail(seed: int) ->
     run(main, seed=seed)
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_the_same_command_finishes_what_a_fallen_controller_began(seed: int) -> None:
+@pytest.mark.parametrize("seed", range(3))
+def test_the_command_waits_for_the_replacement(seed: int) -> None:
     async def main(world: World) -> None:
         await world.start()
-        lost = (leader_of(world) + 1) % 3
-        await lose_disk(world, lost)
-        begun = world.driver.spawn(ask(world, lambda client: client.admin.replace_voter(lost)), name="replace")
-        leading = world.nodes[leader_of(world)].node
-        assert leading is not None
-        assert leading.raft is not None
-        raft = leading.raft
-        await world.wait(lambda: len(raft.voters) == 2, timeout_ms=20_000, what="the lost disk is out", poll_ms=1)
-        world.nodes[leader_of(world)].crash(power_loss=True)
-        await world.wait(begun.done, timeout_ms=60_000, what="the client goes on by itself")
-        assert begun.result()
-        described = await ask(world, lambda client: client.admin.describe_quorum())
-        assert [voter.node_id for voter in described.voters] == [0, 1, 2]
-        assert not any(voter.disk_lost for voter in described.voters)
+        lose_disk(world, seed)
+        await world.wait(lambda: world.nodes[seed].state == "running", timeout_ms=5_000, what="it runs", poll_ms=1)
+        assert await ask(world, lambda client: client.admin.replace_voter(seed))
+        assert not ClusterView(world).voters_without_vote()
 
     run(main, seed=seed)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_next_controller_finishes_a_replacement(seed: int) -> None:
+    async def main(world: World) -> None:
+        await world.start()
+        leader = world.nodes[leader_of(world)]
+        raft = leader.node.raft
+        lose_disk(world, (leader.node_id + 1) % 3)
+
+        def is_half_done() -> bool:
+            return any(voter.directory_id == NO_DIRECTORY for voter in raft.voters)
+
+        await world.wait(is_half_done, timeout_ms=20_000, what="the lost disk is out", poll_ms=1)
+        leader.crash(power_loss=True)
+        await until_whole(world)
+
+    run(main, seed=seed)
+
+
+def test_a_removed_voter_does_not_return_with_an_empty_disk() -> None:
+    async def main(world: World) -> None:
+        await world.start()
+        await ask(world, lambda client: client.admin.remove_voter(2))
+        lose_disk(world, 2)
+        await world.sleep_ms(10_000)
+        assert [voter.node_id for voter in world.nodes[leader_of(world)].node.raft.voters] == [0, 1]
+        assert "cluster quorum add 2" in reasons(world, 2)
+
+    run(main)
+
+
+@pytest.mark.parametrize(
+    ("damage", "kept"),
+    [
+        (lambda machine: machine.damage_store("quorum"), "quorum.damaged-0"),
+        (lambda machine: machine.stores.pop("quorum"), None),
+        (lambda machine: (damage_identity(machine), machine.damage_store("quorum")), "identity.json.damaged-0"),
+    ],
+    ids=["damaged store", "removed store", "damaged identity"],
+)
+def test_a_damaged_node_returns_as_a_new_voter_with_its_logs(damage, kept: str | None) -> None:
+    async def main(world: World) -> None:
+        await started_with_records(world)
+        machine = world.nodes[1]
+        former_id = machine.node.context.quorum.directory_id
+        down(world, 1)
+        damage(machine)
+        machine.start()
+        await until_whole(world)
+        assert machine.node.context.quorum.directory_id != former_id, "it has forgotten its votes"
+        assert kept is None or machine.disk.exists(f"/data/{kept}")
+        down(world, 0)
+        await can_change_metadata(world, "payments")
+        await assert_kept(world, "orders", "single")
+
+    run(main)
+
+
+def test_a_damaged_majority_changes_nothing_and_says_what_to_do() -> None:
+    async def main(world: World) -> None:
+        await started_with_records(world)
+        stores = {node_id: world.nodes[node_id].store for node_id in (0, 1)}
+        for node_id in stores:
+            down(world, node_id)
+            world.nodes[node_id].damage_store("quorum")
+        await world.sleep_ms(2_000)
+        with captured(world) as log:
+            for node_id in stores:
+                world.nodes[node_id].start()
+            await world.sleep_ms(20_000)
+        assert sum("damaged_node_waits" in line and "docs/recovery.md" in line for line in log.lines) == 2
+        assert not any(".damaged-" in name for machine in world.nodes.values() for name in machine.disk.list("/data"))
+        # One of the faults passes, and that is enough for both nodes.
+        world.nodes[0].stores["quorum"] = stores[0]
+        world.nodes[0].disk.remove_tree("/data/quorum")
+        await until_whole(world)
+        await assert_kept(world, "orders", "single")
+
+    run(main)
+
+
+@pytest.mark.parametrize("wiped", [(), (0, 2)])
+def test_nodes_with_logs_but_no_metadata_found_no_new_cluster(wiped: tuple[int, ...]) -> None:
+    async def main(world: World) -> None:
+        await started_with_records(world)
+        for node_id, machine in world.nodes.items():
+            down(world, node_id)
+            machine.wipe() if node_id in wiped else machine.stores.pop("quorum")
+        for machine in world.nodes.values():
+            machine.start()
+        await world.sleep_ms(10_000)
+        for node_id, machine in world.nodes.items():
+            assert (machine.node.raft.term, machine.node.raft.voters) == (0, ())
+            assert "docs/recovery.md" in reasons(world, node_id)
+
+    run(main)
+
+
+def test_an_only_voter_without_its_store_does_not_start() -> None:
+    async def main(world: World) -> None:
+        await world.start()
+        await write(world, "orders", [0])
+        machine = world.nodes[0]
+        down(world, 0)
+        machine.stores.pop("quorum")
+        machine.start()
+        await world.wait(lambda: machine.last_failure is not None, timeout_ms=5_000, what="it stops", poll_ms=1)
+        assert "whose only voter was this node" in machine.last_failure.message
+
+    run(main, brokers=1)
+
+
+def test_an_empty_volume_that_is_mounted_by_mistake_costs_nothing() -> None:
+    async def main(world: World) -> None:
+        await started_with_records(world)
+        right = exchange_volume(world, 1)
+        await until_whole(world)
+        await write(world, "payments", [1, 2, 0])
+        exchange_volume(world, 1, right)
+        await until_whole(world)
+        down(world, 0)
+        await assert_kept(world, "orders", "single", "payments")
+
+    run(main)
+
+
+def test_a_cluster_on_wrong_volumes_does_not_overwrite_a_right_one() -> None:
+    async def main(world: World) -> None:
+        await started_with_records(world)
+        right = [exchange_volume(world, node_id) for node_id in range(3)]
+        await until_whole(world)
+        await write(world, "other", [0, 1, 2])
+        stored = RaftStore(right[0].stores["quorum"]).load()
+        exchange_volume(world, 0, right[0])
+        await world.sleep_ms(10_000)
+        assert RaftStore(world.nodes[0].store).load() == stored
+        with pytest.raises(InvalidRequest, match="may be another cluster's"):
+            await ask(world, lambda client: client.admin.replace_voter(0))
+        for node_id in (1, 2):
+            exchange_volume(world, node_id, right[node_id])
+            await world.sleep_ms(5_000)
+        await until_whole(world)
+        await assert_kept(world, "orders", "single")
+
+    world = World(1)  # without the invariants, which follow one history
+    world.run(lambda: main(world))
 
 
 def test_a_new_node_is_added_and_an_old_one_removed() -> None:
