@@ -14,7 +14,7 @@ from itertools import permutations
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from chaos.full_disks import fill_disk
-from chaos.interfaces import CLIENTS, SLOW_TARGET_FACTOR, FaultFailed, FilteringTarget, PacketFilter, Target
+from chaos.interfaces import CLIENTS, FaultFailed, FilteringTarget, PacketFilter, Target
 from chaos.object_store.run_store import RunStore, fail_store
 from chaos.operations.moves import move_partitions
 
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from chaos.operations.standby import Standby
     from chaos.processes import ClientProcesses
     from logcluster.client.client import Client
-
-REPLACE_TIMEOUT_S: Final = 50.0
 
 
 @dataclass(slots=True)
@@ -132,20 +130,6 @@ async def _old_disk(active: ActiveFault) -> str:
     await asyncio.gather(*(target.kill(other) for other in target.broker_ids if target.is_running(other)))
     await target.restore_disk(broker_id)
     return f"all brokers killed; this one returns with a copy of its disk that is {active.options['pause_s']} s old"
-
-
-async def _lost_voter(active: ActiveFault) -> str:
-    """As the manual says it: the node is started on its empty disk, then the command replaces the voter."""
-
-    async def replace(broker_id: int) -> None:
-        await _restart(active.target, broker_id)
-        timeout_s = REPLACE_TIMEOUT_S * (SLOW_TARGET_FACTOR if active.target.is_slow else 1)
-        await active.clients.run_command("cluster", "quorum", "replace", str(broker_id), "--wait", timeout_s=timeout_s)
-
-    said = await _wipe(active)
-    active.undo.clear()
-    _each(active, replace)
-    return f"{said}; then replaced as a voter with `quorum replace`"
 
 
 async def _restart_storm(active: ActiveFault) -> str:
@@ -389,7 +373,6 @@ KINDS: Final[Mapping[str, Kind]] = {
         _old_disk,
         {"pause_s": 8.0},
     ),
-    "lost-voter": Kind("loses its disk, and is then replaced as a voter with `quorum replace`", "wipe", _lost_voter),
     "restart-storm": Kind("killed and restarted repeatedly", "kill", _restart_storm, {"rounds": 5, "pause_s": 0.5}),
     "rolling-restart": Kind("every broker is restarted in turn", "terminate", _rolling_restart, {"pause_s": 1.0}),
     "upgrade": Kind("restarted with the current code", "upgrade", _upgrade),

@@ -20,7 +20,7 @@ from chaos.control import ControlClient
 from chaos.node_faults import FaultsAtStart
 from chaos.node_links import address_of
 from chaos.object_store import dummy_environment
-from logcluster.devcluster.cluster import POLL_INTERVAL_MS, NodeProcesses, check_ports
+from logcluster.devcluster.cluster import NodeProcesses, check_ports
 from logcluster.devcluster.layout import NodePlan, Settings, render_toml
 from logcluster.devcluster.processes import ProcessState, identify, inherited_environment, log_tail
 from logcluster.model.errors import InvalidRequest, NotReady
@@ -103,19 +103,6 @@ class ChaosProcesses(NodeProcesses):
             raise NotReady(f"broker {node_id} exited during startup\n{log_tail(plan.log_path)}")
         self.identities[node_id] = identity
         self.controls[node_id] = ControlClient(socket_path)
-
-    async def wait_active(self, node_id: int, *, timeout_ms: int) -> None:
-        """Wait until a node serves as a broker, ready or not: a voter whose disk was replaced has no quorum any more.
-
-        Raises:
-            NotReady: it ended, or is not active in time.
-        """
-        deadline_ms = self._clock.monotonic_ms() + timeout_ms
-        plan = self.plan(node_id)
-        while (await self.probe(node_id)).facts.get("state") != "active":
-            if self.state(node_id) is ProcessState.STOPPED or self._clock.monotonic_ms() > deadline_ms:
-                raise NotReady(f"broker {node_id} is not active\n{log_tail(plan.log_path)}")
-            await self._clock.sleep_ms(POLL_INTERVAL_MS)
 
     def drop_control(self, node_id: int) -> None:
         """Close the channel to a broker that ends; idempotent."""

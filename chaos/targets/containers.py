@@ -245,7 +245,6 @@ class ContainerTarget:
         raise FaultFailed(_INSIDE)
 
     async def wipe(self, broker_id: int) -> None:
-        """As `Target.wipe`; see `ProcessTarget.wipe` on voters."""
         if self.is_running(broker_id):
             raise FaultFailed(f"broker {broker_id} is running, so its disk cannot be replaced")
         await empty(self._data(broker_id))

@@ -72,7 +72,6 @@ class ProcessTarget:
         self._options = ClusterOptions()
         self._processes: ChaosProcesses | None = None
         self._faults = RemoteFaults(())
-        self._wiped: set[int] = set()
         self._spare: list[int] = []
         self._retired: set[int] = set()
         self._control_directory: Path | None = None
@@ -108,7 +107,6 @@ class ProcessTarget:
         for node_id in range(options.brokers, len(ports)):
             plans.append(plan_added_node(plans, node_id, ports[node_id]))
         self._faults = RemoteFaults(plan.node_id for plan in plans)
-        self._wiped.clear()
         self._retired.clear()
         self._spare = [plan.node_id for plan in plans[options.brokers :]]
         self._processes = self._make_processes(plans)
@@ -246,16 +244,14 @@ class ProcessTarget:
             await self.wait_ready([broker_id])
 
     async def wait_ready(self, broker_ids: Iterable[int] | None = None, *, timeout_ms: int = READY_TIMEOUT_MS) -> None:
-        """Wait until brokers (default: all) are ready; see `wipe` for one that never will be.
+        """Wait until brokers (default: all) are ready.
 
         Raises:
             FaultFailed: one ended, or is not ready in time.
         """
         chosen = set(self.broker_ids if broker_ids is None else broker_ids)
         try:
-            await self._running.wait_ready(chosen - self._wiped, timeout_ms=timeout_ms)
-            for broker_id in chosen & self._wiped:
-                await self._running.wait_active(broker_id, timeout_ms=timeout_ms)
+            await self._running.wait_ready(chosen, timeout_ms=timeout_ms)
         except LogClusterError as error:
             raise FaultFailed(str(error)) from error
 
@@ -277,16 +273,10 @@ class ProcessTarget:
         await self._kill(broker_ids)
 
     async def wipe(self, broker_id: int) -> None:
-        """As `Target.wipe`.
-
-        The first three brokers are voters of the quorum too, and a voter with another disk has no vote any more (it
-        says "not ready" for good, but serves as a broker): who wipes one should not stop another voter afterwards.
-        """
         data = self._plan(broker_id).data_directory
         if self.is_running(broker_id):
             raise FaultFailed(f"broker {broker_id} is running, so its disk cannot be replaced")
         await empty(data)
-        self._wiped.add(broker_id)
 
     async def copy_disk(self, broker_id: int) -> None:
         data = self._plan(broker_id).data_directory

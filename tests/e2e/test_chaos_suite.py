@@ -75,7 +75,7 @@ def test_totals_are_exact_though_processes_and_brokers_are_killed(tmp_path: Path
 
 
 @pytest.mark.long
-def test_a_lost_voter_is_replaced_by_the_command_while_controllers_are_killed(tmp_path: Path) -> None:
+def test_a_lost_voter_rejoins_while_controllers_are_killed(tmp_path: Path) -> None:
     status, outcomes, said = run(tmp_path, "lost-voter", "--duration-s", "14", "--seed", "3")
     assert status == 0, f"{outcomes}\n{said}"
     figures = outcomes[0]["figures"]

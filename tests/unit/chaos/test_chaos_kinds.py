@@ -133,15 +133,14 @@ async def test_a_firewall_that_stopped_no_packet_fails(monkeypatch: pytest.Monke
         await made.undo[0]()
 
 
-async def test_a_voter_that_lost_its_disk_is_started_and_then_replaced_by_the_command() -> None:
+async def test_a_wiped_broker_is_only_started_again() -> None:
     target = FakeTarget()
-    made = await strike("lost-voter", [2], target)
+    made = await strike("wipe", [2], target)
     assert target.named("wipe") == [(2,)]
     assert target.down == {2}
     for undo in made.undo:
         await undo()
     assert not target.down
-    assert cast("FakeClients", made.clients).commands == [("cluster", "quorum", "replace", "2", "--wait")]
 
 
 async def test_an_old_disk_is_copied_during_a_pause_and_restored_while_all_brokers_are_down() -> None:

@@ -35,7 +35,6 @@ async def test_whoever_waits_for_a_broker_asks_where_the_broker_lives(tmp_path: 
         faults_at_start=lambda broker_id: FaultsAtStart(),
     )
     assert set(await processes.wait_ready(timeout_ms=200)) == {0, 1}
-    await processes.wait_active(1, timeout_ms=200)
 
 
 def test_every_file_that_a_node_is_told_of_is_there(tmp_path: Path) -> None:
