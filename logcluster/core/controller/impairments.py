@@ -18,7 +18,7 @@ from logcluster.core.metadata.registrations import replica_hosts
 PAUSE_MS_MIN: Final = 5_000
 PAUSE_MS_MAX: Final = 320_000
 RELAPSE_MS: Final = 600_000
-"""The pause doubles if a broker is impaired again within this time after its last symptom."""
+"""The pause doubles if the same process is impaired again within this time after its last symptom."""
 
 
 class Impairments:
@@ -29,6 +29,7 @@ class Impairments:
         self._began_ms = now_ms
         self._symptom_ms: dict[int, int] = {}
         self._pause_ms: dict[int, int] = {}
+        self._broker_epochs: dict[int, int] = {}
 
     def due(self, symptoms: Sequence[Symptom], *, controller_id: int, now_ms: int) -> ImpairBroker | None:
         """Return the change that the symptoms call for, if any."""
@@ -49,8 +50,12 @@ class Impairments:
     def handle(self, request: ImpairBroker, *, now_ms: int) -> Result:
         """Mark the broker, and clear any other mark. `BulkChanges.due` then moves its work."""
         broker_id = request.broker_id
-        if request.evidence:
-            is_relapse = broker_id in self._symptom_ms and now_ms - self._symptom_ms[broker_id] < RELAPSE_MS
+        if request.evidence and (broker := self._state.broker(broker_id)) is not None:
+            epoch = broker.broker_epoch
+            is_relapse = (
+                self._broker_epochs.get(broker_id) == epoch and now_ms - self._symptom_ms[broker_id] < RELAPSE_MS
+            )
+            self._broker_epochs[broker_id] = epoch
             doubled_ms = min(2 * self._pause_ms.get(broker_id, PAUSE_MS_MIN), PAUSE_MS_MAX)
             self._pause_ms[broker_id] = doubled_ms if is_relapse else PAUSE_MS_MIN
             self._symptom_ms[broker_id] = now_ms

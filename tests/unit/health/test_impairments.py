@@ -96,6 +96,17 @@ def test_the_pause_doubles_with_each_relapse_and_is_forgotten():
         assert run(bench) == []
 
 
+def test_a_new_process_starts_with_the_shortest_pause():
+    bench = cluster()
+    for number in range(4):
+        bench.fence(0)
+        run(bench, 5)
+        bench.join(0, incarnation=b"%d" % number)
+        run(bench, 3, slow=0)
+        assert run(bench, 4) == [0]
+        assert run(bench) == []
+
+
 def test_an_impaired_broker_that_falls_silent_has_not_recovered():
     bench = cluster()
     run(bench, slow=0)
