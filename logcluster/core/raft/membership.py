@@ -146,7 +146,8 @@ def _end_round(state: ReplicaState, joining: JoiningVoter, progress: Progress) -
     """At the end of a round a new voter has caught up, or has to do another one for what came meanwhile."""
     if joining.has_caught_up or progress.match_index < joining.round_end:
         return
-    if state.now_ms - joining.round_began_ms <= state.config.election_timeout_ms_min:
+    was_quick = state.now_ms - joining.round_began_ms <= state.config.election_timeout_ms_min
+    if was_quick or progress.match_index == state.log.last_index:  # only new entries would end another round
         joining.has_caught_up = True
         return
     probe("raft.voters.another_round")

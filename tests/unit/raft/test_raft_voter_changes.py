@@ -231,6 +231,16 @@ def test_a_disk_is_not_replaced_unless_the_other_voters_are_a_majority() -> None
     assert leading.command(AddVoter(voter=voter(4, 1), causality_id=1)) is RefusalReason.NO_MAJORITY
 
 
+def test_a_slow_disk_that_has_the_whole_of_an_idle_log_has_caught_up() -> None:
+    leading = Leading()
+    leading.command(AddVoter(voter=leading.lose_disk(3), causality_id=1))
+    leading.away = {3}
+    leading.pass_time(2_000)
+    leading.away = set()
+    leading.pass_time(2_000)
+    assert leading.disks_that_vote == [(1, 0), (2, 0), (3, 1)]
+
+
 def test_a_new_disk_that_is_exchanged_again_is_not_waited_for() -> None:
     leading = Leading()
     new = leading.lose_disk(3)
