@@ -118,8 +118,9 @@ class RocksKeyValueStore:
     syncs it before the log is dropped (avoid_flush_during_recovery is off), so what a restart reads is durable.
     `rocksdict` raises plain `Exception`, which this class catches and translates.
 
-    RocksDB finds damage inside a table only when it reads that block. Such a store is marked as suspect, so that the
-    next opening reads all of it and fails, instead of the node failing again whenever it needs the block.
+    RocksDB finds damage inside a table only when it reads that block, so opening reads every key. Only a compaction
+    reads blocks of deleted keys. A store that reports damage while it is open is therefore compacted at the next
+    opening, which then fails instead of the running node.
 
     Raises:
         StorageFailure: the directory cannot be opened, is in use, or is damaged.
@@ -150,10 +151,12 @@ class RocksKeyValueStore:
         if recover(filesystem, directory, synced_sequence=self._mark.read()):
             options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.point_in_time())
         database = rocksdict.Rdict(directory, options=options, access_type=rocksdict.AccessType.read_write())
-        stack.callback(database.close)
+        stack.callback(_close, database)
         if filesystem.exists(suspect := join(directory, _SUSPECT_FILE)):
-            _read_all(database)
+            database.compact_range(None, None)
+            database.write(rocksdict.WriteBatch(raw_mode=True))  # reports the failure of a compaction
             filesystem.remove(suspect)
+        _read_all(database)
         self._mark.write(database.latest_sequence_number())
         self._mark.sync()
         self._database = database
@@ -218,11 +221,17 @@ class RocksKeyValueStore:
         return self._database
 
 
+def _close(database: rocksdict.Rdict) -> None:
+    # Closing flushes, and so repeats an earlier failure. Everything that was written is in the write-ahead log.
+    with suppress(Exception):
+        database.close()
+
+
 def _read_all(database: rocksdict.Rdict) -> None:
-    """Verify the checksums of all blocks. Only a compaction reads those whose keys were replaced or deleted."""
-    database.compact_range(None, None)
-    database.write(rocksdict.WriteBatch(raw_mode=True))  # reports the failure of a compaction
-    iterator = database.iter()
+    """Verify the checksums of the blocks that hold current keys."""
+    options = rocksdict.ReadOptions()
+    options.fill_cache(False)
+    iterator = database.iter(options)
     try:
         iterator.seek_to_first()
         while iterator.valid():

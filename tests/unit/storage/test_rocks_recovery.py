@@ -7,6 +7,7 @@ import os
 import random
 import shutil
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -149,22 +150,41 @@ def test_the_loss_of_an_acknowledged_last_write_is_damage(tmp_path: Path) -> Non
         RocksKeyValueStore(killed)
 
 
-def test_damage_that_a_read_finds_in_a_table_fails_the_next_opening(killed: Path) -> None:
-    RocksKeyValueStore(killed).close()
-    [table] = killed.glob("*.sst")
+def flip_in(table: Path) -> None:
     data = bytearray(table.read_bytes())
     data[len(data) // 2] ^= 1
     table.write_bytes(data)
-    store = RocksKeyValueStore(killed)
-    with pytest.raises(StorageFailure):
-        store.get(b"%d" % SYNCED)
-    store.close()
+
+
+def test_damage_inside_a_table_fails_the_opening_for_as_long_as_it_lasts(killed: Path) -> None:
+    RocksKeyValueStore(killed).close()
+    [table] = killed.glob("*.sst")
+    flip_in(table)
     with pytest.raises(StorageFailure) as raised:
         RocksKeyValueStore(killed)
     assert is_damage(raised.value)
-    data[len(data) // 2] ^= 1
-    table.write_bytes(data)
-    assert found_in(killed) == [*range(SYNCED + 1)], "a read error that passes leaves the store usable"
+    flip_in(table)
+    assert found_in(killed) == [*range(SYNCED + 1)]
+
+
+def test_damage_that_only_a_compaction_finds_fails_the_next_opening(tmp_path: Path) -> None:
+    with closing(RocksKeyValueStore(tmp_path)) as store:
+        for number in range(100):
+            write(store, number, 5_000)
+    with closing(RocksKeyValueStore(tmp_path)) as store:
+        [table] = tmp_path.glob("*.sst")
+        batch = Batch()
+        batch.delete_range(b"1", b"9")
+        store.write(batch, sync=True)
+    flip_in(table)
+    with closing(RocksKeyValueStore(tmp_path)) as store:
+        store._database.compact_range(None, None)
+        with pytest.raises(StorageFailure):
+            write(store, 0, 10)
+    for _ in range(2):
+        with pytest.raises(StorageFailure) as raised:
+            RocksKeyValueStore(tmp_path)
+        assert is_damage(raised.value)
 
 
 @pytest.mark.parametrize("number", [errno.EMFILE, errno.ENOMEM, errno.ENOSPC, errno.EACCES])
