@@ -141,7 +141,8 @@ class Leaders:
                 change = self._elect_unclean if request.unclean else self._elect_preferred
                 record = change(partition, live)
             except LogClusterError as error:
-                results.append(ElectResult(topic=name, partition=index, error=error))
+                # A traceback would keep this step's copy of the whole request until the last step.
+                results.append(ElectResult(topic=name, partition=index, error=error.with_traceback(None)))
                 continue
             records.append(record)
             results.append(ElectResult(topic=name, partition=index, leader_id=record.leader_id))
