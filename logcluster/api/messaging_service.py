@@ -16,7 +16,7 @@ from logcluster.messaging.topics import Topics
 from logcluster.messaging.transacting import Transacting
 from logcluster.messaging.working import Working
 from logcluster.rpc.callers import caller_of
-from logcluster.rpc.large_requests import parsed_in_steps
+from logcluster.rpc.large_requests import request_reader
 from logcluster.wire.batch_requests import SplitRequest, split_request
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb, messaging_pb2_grpc
 
@@ -81,8 +81,7 @@ class MessagingServicer(messaging_pb2_grpc.MessagingServiceServicer):
 
 def send_batches_handler(servicer: MessagingServicer) -> Any:
     """Replaces the generated handler, which would copy the records."""
-    parse = parsed_in_steps(pb.SendBatchesRequest.FromString)
-    assert parse is not None
+    parse = request_reader(pb.SendBatchesRequest.FromString)
 
     def deserialize(data: Any) -> Any:
         # The lane may pass a view of a buffer that it uses again.

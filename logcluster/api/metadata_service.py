@@ -134,7 +134,7 @@ class MetadataServicer(metadata_pb2_grpc.MetadataServiceServicer):
                 names = dict.fromkeys(seen)
         names.update(dict.fromkeys(request.topics))
         online = frozenset(broker_id for broker_id, broker in image.brokers.items() if not broker.is_fenced)
-        for name in names:
+        async for name in in_turns(names, self._turns):
             try:
                 topic = self._requests.topic(caller, image, name)
             except LogClusterError as error:

@@ -30,9 +30,11 @@ from logcluster.model.limits import (
 )
 from logcluster.model.printable import truncate_utf8
 from logcluster.model.queues import QueueOrder, SettlementKind
+from logcluster.model.steps import STEP_COST_MAX, Steps
 from logcluster.rpc.callers import caller_of
-from logcluster.rpc.interceptors import answered_directly_by
-from logcluster.runtime.loop_budget import LoopBudget
+from logcluster.rpc.interceptors import DIRECT_PARTS_MAX, TooLargeForOneTurn, answered_directly_by
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
+from logcluster.runtime.step_runner import run_in_turns
 from logcluster.wire.coverage import coverage_fields, coverage_message
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb, queues_pb2_grpc
 from logcluster.wire.queue_stalls import stall_to_message
@@ -157,13 +159,21 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             if not future.done():
                 future.set_result(response)
 
-        self.settle_directly(request, caller_of(context), answer)
+        await run_in_turns(self._settle(request, caller_of(context), answer), self._turns)
         return await future
 
     def settle_directly(
         self, request: pb.SettleRecordsRequest, caller: Caller, answer: Callable[[pb.SettleRecordsResponse], None]
     ) -> None:
         """As `SettleRecords`, for a carrier that needs no task per call."""
+        if len(request.partitions) > DIRECT_PARTS_MAX:
+            raise TooLargeForOneTurn
+        for _ in self._settle(request, caller, answer):
+            pass
+
+    def _settle(
+        self, request: pb.SettleRecordsRequest, caller: Caller, answer: Callable[[pb.SettleRecordsResponse], None]
+    ) -> Steps[None]:
         transaction = transaction_from_message(request.transaction) if request.HasField("transaction") else None
         worker = self._requests.worker(caller, request.group, request.session_id, transaction)
         response = pb.SettleRecordsResponse()
@@ -181,7 +191,9 @@ class QueueServicer(queues_pb2_grpc.QueueServiceServicer):
             if not missing:
                 answer(response)
 
-        for item in request.partitions:
+        for index, item in enumerate(request.partitions, 1):
+            if not index % PARTITIONS_PER_TURN:
+                yield STEP_COST_MAX
             result = response.partitions.add()
             try:
                 settlements = [_settlement(settlement) for settlement in item.settlements]

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any, Final, cast
 
 import grpc
-from google.protobuf.message import DecodeError
 
 from logcluster.messaging.backend import Backend
 from logcluster.messaging.subscribing.stream import subscribe
@@ -13,14 +12,14 @@ from logcluster.model.errors import InvalidRequest
 from logcluster.model.limits import MIB
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.grpc_streams import GrpcStreams
-from logcluster.rpc.large_requests import UNPARSED, Deserializer, parse_rest, parsed_in_steps
+from logcluster.rpc.large_requests import Unparsed, parse_rest, request_reader
 from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 
 SERVICE: Final = pb.DESCRIPTOR.services_by_name["MessagingService"].full_name
 REQUEST_BYTES_MAX: Final = 4 * MIB
 CANCELLATION_WAIT_MS: Final = 5_000
-_parse: Final = cast(Deserializer, parsed_in_steps(pb.SubscribeRequest.FromString))
+_parse: Final = request_reader(pb.SubscribeRequest.FromString)
 
 
 def subscribe_handler(backend: Backend, streams: GrpcStreams | None) -> Any:
@@ -51,12 +50,10 @@ class _Call:
             if len(data) > REQUEST_BYTES_MAX:
                 raise InvalidRequest(f"a SubscribeRequest can have at most {REQUEST_BYTES_MAX:,} bytes")
             request = _parse(data)
-        except DecodeError as error:
-            raise InvalidRequest(f"the request cannot be parsed: {error}") from None
         finally:
             del data  # grpc.aio keeps the frames of an aborted call
         return cast(
-            pb.SubscribeRequest, await parse_rest(request, self._turns) if type(request) is UNPARSED else request
+            pb.SubscribeRequest, await parse_rest(request, self._turns) if type(request) is Unparsed else request
         )
 
     async def write(self, response: bytes) -> None:

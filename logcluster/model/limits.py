@@ -27,6 +27,10 @@ HEADERS_PER_RECORD_MAX: Final = 1_000
 # Remote calls.
 MESSAGE_FIELDS_MAX: Final = 4_000_000
 """Of one request, lists counted by their entries; each takes some dozen bytes of memory."""
+LIST_ENTRIES_MAX: Final = 10_000
+"""Of a list in a client's request, unless it lists partitions or records."""
+TEXT_SIZE_BYTES_MAX: Final = 512 * KIB
+"""Of a name, an ID or another value in a client's request, unless it is part of a record."""
 FRAME_SIZE_BYTES_MAX: Final = 72 * MIB
 """One frame of the lane: a fetch answer and its envelope must fit."""
 FETCH_SIZE_BYTES_MAX: Final = 55 * MIB

@@ -12,9 +12,8 @@ from contextlib import contextmanager
 from typing import Any, Final, NoReturn
 
 import grpc
-from google.protobuf.message import DecodeError
 
-from logcluster.model.errors import BrokerNotAvailable, ClusterAuthorizationFailed, InvalidRequest, LogClusterError
+from logcluster.model.errors import BrokerNotAvailable, ClusterAuthorizationFailed, LogClusterError
 from logcluster.model.limits import MIB
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.grpc_callers import GrpcCallers
@@ -159,8 +158,7 @@ class GrpcStreams:
             await pipeline.respond()
             if reader.cancelled():
                 raise BrokerNotAvailable(SHUTTING_DOWN)
-            if (error := reader.result()) is not None:
-                raise error
+            reader.result()
 
     def drain(self) -> None:
         """Start no further call. Each stream ends when its running calls have responded."""
@@ -183,23 +181,20 @@ class _Pipeline:
         self._size_bytes = 0
         self._responded = asyncio.Event()
 
-    async def read(self) -> LogClusterError | None:
-        """Start calls until the requests end or one is refused. Returns the error of a malformed request."""
+    async def read(self) -> None:
+        """Start calls until the requests end or one is refused."""
         while True:
             while self._count >= PIPELINED_CALLS_MAX or self._size_bytes >= PIPELINED_SIZE_BYTES_MAX:
                 self._responded.clear()
                 await self._responded.wait()
             data = await self._context.read()
             if data is grpc.aio.EOF:
-                return None
-            try:
-                call = self._start(data)
-            except DecodeError as error:
-                return InvalidRequest(f"the request cannot be parsed: {error}")
+                return
+            call = self._start(data)
             size_bytes, data = len(data), None  # an idle stream must not keep its last request
             pause_ms = await call.started
             if pause_ms is None:
-                return None
+                return
             if pause_ms:
                 await self._streams.clock.sleep_ms(pause_ms)
             # Nothing is reserved during a read, because a stream may be idle for a long time.

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar, cast
 
 import grpc
@@ -23,7 +24,8 @@ from logcluster.model import errors, limits
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import caller_of
-from logcluster.rpc.large_requests import UNPARSED, parse_rest, parsed_in_steps
+from logcluster.rpc.large_requests import Unparsed, parse_rest, request_reader, stream_reader
+from logcluster.rpc.request_budget import Lease, RequestBudget
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.status import status_from_error
@@ -41,11 +43,18 @@ Status = tuple[grpc.StatusCode, str, Any]
 """How a call is aborted: code, message and trailing metadata."""
 FREE_OF_SHARES: Final = ("/logcluster.internal.", "/grpc.")
 """How methods begin that are never held back: a late answer to a node or a probe would cost more than it saves."""
+PARSED_BYTES_MAX: Final = 64 * limits.MIB
+DIRECT_PARTS_MAX: Final = 3_000
+"""As many as can be measured in one step. A request that is too small to be measured can have ten times as many."""
 CANCELLED_DETAILS: Final = "the handler was cancelled before it responded"
 
 
 class _TookTooLong(Exception):
     """A handler has not responded within the server's time limit."""
+
+
+class TooLargeForOneTurn(Exception):
+    """A direct behaviour, having done nothing, leaves a request of over `DIRECT_PARTS_MAX` parts to its coroutine."""
 
 
 class Interceptor(Protocol):
@@ -120,9 +129,10 @@ def replace_behaviour(handler: Handler, behaviour: Behaviour) -> Handler:
 
 
 def intercept_all(interceptors: Sequence[Interceptor], method: str, handler: Handler) -> Handler:
-    """Wrap a handler; the first interceptor ends up outermost, and has to be a `Boundary` if requests may be large."""
-    if not handler.request_streaming:
-        handler = handler._replace(request_deserializer=parsed_in_steps(handler.request_deserializer))
+    """Wrap a handler; the first interceptor ends up outermost, and has to be a `Boundary`, for `Unparsed` requests."""
+    if handler.request_deserializer is not None:
+        reader = stream_reader if handler.request_streaming else request_reader
+        handler = handler._replace(request_deserializer=reader(handler.request_deserializer))
     for interceptor in reversed(interceptors):
         handler = interceptor.intercept(method, handler)
     return handler
@@ -170,6 +180,8 @@ class Boundary:
         self.shares = shares
         self.deadline_ms_max = deadline_ms_max
         self._turns = turns or LoopBudget()
+        self.parsed = RequestBudget(PARSED_BYTES_MAX)
+        """For what requests of tiny entries grow to. In the node's budget, they would wait for their own bytes."""
         self.calls_running = 0
         self.calls_refused = 0
         self.incidents = 0
@@ -208,9 +220,10 @@ class Boundary:
                 status = self._overloaded()
             else:
                 self.calls_running += 1
+                leases: list[Lease] = []
                 try:
-                    if type(request) is UNPARSED:
-                        request = await parse_rest(request, self._turns)
+                    if type(request) is Unparsed:
+                        request = await parse_rest(request, self._turns, partial(self._reserve, context, leases))
                     if is_capped:
                         remaining = context.time_remaining()
                         if remaining is None or remaining > deadline_max:
@@ -223,10 +236,20 @@ class Boundary:
                     status = known
                 finally:
                     self.calls_running -= 1
+                    if leases:
+                        leases[0].release()
             request = None  # see `_status_of`
             return await context.abort(*status)
 
         return run
+
+    async def _reserve(self, context: Any, leases: list[Lease], size_bytes: int) -> None:
+        granted = asyncio.Event()
+        lease = self.parsed.reserve(caller_of(context), size_bytes, on_granted=granted.set, on_stalled=granted.set)
+        lease.is_arriving = False
+        leases.append(lease)
+        if not lease.is_granted:
+            await granted.wait()
 
     def _streaming(self, method: str, behaviour: Behaviour) -> Behaviour:
         is_generator = inspect.isasyncgenfunction(behaviour)
@@ -237,7 +260,7 @@ class Boundary:
             else:
                 self.calls_running += 1
                 try:
-                    if type(request) is UNPARSED:
+                    if type(request) is Unparsed:
                         request = await parse_rest(request, self._turns)
                     produced = behaviour(request, context)
                     if is_generator or hasattr(produced, "__aiter__"):

@@ -36,7 +36,7 @@ class _UnusualError(Exception):
 
 
 def split_request(data: bytes) -> SplitRequest | None:
-    """Return None for a request that is small, or unusual. Raises `DecodeError`."""
+    """Return None for a request that is small, or unusual. Raises as `message_steps.measure`."""
     if len(data) < _SPLIT_SIZE_BYTES_MIN:
         return None
     rest: list[Buffer] = []
@@ -56,7 +56,7 @@ def split_request(data: bytes) -> SplitRequest | None:
     except _UnusualError:
         return None
     remainder, message = b"".join(rest), SendBatchesRequest()
-    if not views or not is_quick(message, remainder):
+    if not views or not is_quick(message.DESCRIPTOR, remainder):
         return None
     message.ParseFromString(remainder)
     return SplitRequest(message, views)

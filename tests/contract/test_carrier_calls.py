@@ -228,12 +228,19 @@ async def test_a_method_left_out_by_the_servicer_is_unimplemented(carrier: Carri
     assert caught.value.code() is StatusCode.UNIMPLEMENTED
 
 
-async def test_a_request_that_cannot_be_decoded_is_internal(carrier: Carrier) -> None:
+@pytest.mark.parametrize("name", ["Unary", "Expand", "Collect", "Chat"])
+async def test_a_malformed_request_is_an_invalid_argument(carrier: Carrier, name: str) -> None:
     channel = carrier.channel(await carrier.serve())
-    method = channel.unary_unary("/logcluster.test.v1.EchoService/Unary", _registered_method=True)
-    with pytest.raises(AioRpcError) as caught:
-        await method(b"\xff\xff\xff", timeout=10)
-    assert caught.value.code() in {StatusCode.INTERNAL, StatusCode.UNKNOWN}
+    path, data = f"/logcluster.test.v1.EchoService/{name}", b"\xff\xff\xff"
+    start = {
+        "Unary": lambda: channel.unary_unary(path)(data, timeout=10),
+        "Expand": lambda: channel.unary_stream(path)(data, timeout=10),
+        "Collect": lambda: channel.stream_unary(path)(iter([data]), timeout=10),
+        "Chat": lambda: channel.stream_stream(path)(iter([data]), timeout=10),
+    }
+    call = start[name]()
+    assert await call.code() is StatusCode.INVALID_ARGUMENT
+    assert await call.details() == "the request is not a valid logcluster.test.v1.EchoRequest message"
 
 
 async def test_done_callbacks_run(carrier: Carrier) -> None:

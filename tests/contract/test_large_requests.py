@@ -12,28 +12,34 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError
 
 from logcluster.model.errors import InvalidRequest
-from logcluster.rpc.interceptors import answered_directly_by
+from logcluster.rpc.interceptors import DIRECT_PARTS_MAX, TooLargeForOneTurn, answered_directly_by
 from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
-from logcluster.wire import message_steps
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
 from logcluster.wire.status import error_from_rpc
 
 RECORD_COUNT = 200_000
+MALFORMED = "the request is not a valid logcluster.v1.ProduceRequest message"
 
 
 class Counting(data_pb2_grpc.DataServiceServicer):
     """Says how many records it got, and how."""
 
     def __init__(self) -> None:
-        self.direct_calls = 0
+        self.direct_calls = self.parsed_count = 0
+        self.may_answer = asyncio.Event()
+        self.may_answer.set()
 
     @answered_directly_by("produce_directly")
     async def Produce(self, request: pb.ProduceRequest, context: Any) -> pb.ProduceResponse:
+        self.parsed_count += 1
+        await self.may_answer.wait()
         return pb.ProduceResponse(throttle_ms=sum(len(item.records.records) for item in request.partitions))
 
     def produce_directly(
         self, request: pb.ProduceRequest, caller: Any, answer: Callable[[pb.ProduceResponse], None]
     ) -> None:
+        if len(request.partitions) > DIRECT_PARTS_MAX:
+            raise TooLargeForOneTurn
         self.direct_calls += 1
         answer(pb.ProduceResponse(throttle_ms=len(request.partitions)))
 
@@ -42,7 +48,8 @@ class Counting(data_pb2_grpc.DataServiceServicer):
 async def stub(carrier: Carrier) -> data_pb2_grpc.DataServiceStub:
     carrier.counting = Counting()
     carrier.add_more_to = lambda server: data_pb2_grpc.add_DataServiceServicer_to_server(carrier.counting, server)
-    return data_pb2_grpc.DataServiceStub(carrier.channel(await carrier.serve()))
+    carrier.to_data = carrier.channel(await carrier.serve())
+    return data_pb2_grpc.DataServiceStub(carrier.to_data)
 
 
 def many_records(count: int) -> pb.ProduceRequest:
@@ -75,14 +82,57 @@ async def test_opaque_batches_take_the_direct_way(carrier: Carrier, stub: data_p
     assert carrier.counting.direct_calls == (carrier.kind != "grpc")
 
 
-async def test_too_many_fields_are_refused_in_words(
-    stub: data_pb2_grpc.DataServiceStub, monkeypatch: pytest.MonkeyPatch
+async def test_a_direct_answer_leaves_many_parts_to_a_task(
+    carrier: Carrier, stub: data_pb2_grpc.DataServiceStub
 ) -> None:
-    monkeypatch.setattr(message_steps, "MESSAGE_FIELDS_MAX", 100_000)
+    request = pb.ProduceRequest(partitions=[{"records": {"records": [{}]}}] * (DIRECT_PARTS_MAX + 1))
+    assert (await stub.Produce(request, timeout=60)).throttle_ms == DIRECT_PARTS_MAX + 1
+    assert carrier.counting.direct_calls == 0
+    assert [getattr(server, "direct_calls", 0) for server in carrier.servers] == [0]
+
+
+@pytest.mark.parametrize(
+    ("data", "text"),
+    [
+        (b"\x1a\x00" * 1_000_000, "more than 100,000 entries in ProduceRequest.partitions"),
+        (pb.ProduceRequest(transactional_id="t" * 600_000).SerializeToString(), "has 600,000 bytes; the limit is"),
+        (b"\xff", MALFORMED),
+        (b"\xff" * 100_000, MALFORMED),
+        (many_records(50_000).SerializeToString() + b"\x1a", MALFORMED),
+        (many_records(50_000).SerializeToString() + b"\x1a\x03\x0a\x01\xff", MALFORMED),
+    ],
+    ids=["long list", "long text", "malformed", "malformed and large", "truncated", "not UTF-8"],
+)
+async def test_a_bad_request_is_refused_in_words(
+    carrier: Carrier, stub: data_pb2_grpc.DataServiceStub, data: bytes, text: str
+) -> None:
     with pytest.raises(AioRpcError) as caught:
-        await stub.Produce(many_records(RECORD_COUNT), timeout=60)
+        await carrier.to_data.unary_unary("/logcluster.v1.DataService/Produce")(data, timeout=60)
     assert caught.value.code() is StatusCode.INVALID_ARGUMENT
+    assert text in caught.value.details()
     assert isinstance(error_from_rpc(caught.value), InvalidRequest)
+    assert (await stub.Produce(pb.ProduceRequest(), timeout=60)).throttle_ms == 0
+
+
+async def test_requests_of_tiny_entries_are_not_all_in_memory_at_once(
+    carrier: Carrier, stub: data_pb2_grpc.DataServiceStub
+) -> None:
+    memory = carrier.servers[0].boundary.parsed
+    carrier.counting.may_answer.clear()
+    dense = pb.ProduceRequest(partitions=[{"records": {"records": [{"headers": [{}] * 1_000}]}}])
+    dense.MergeFromString(dense.SerializeToString() * 399)
+    calls = [asyncio.ensure_future(stub.Produce(dense, timeout=60)) for _ in range(3)]
+    async with asyncio.timeout(60):
+        while memory.waiting_count < 2 or not carrier.counting.parsed_count:
+            await asyncio.sleep(0.001)
+        ordinary = pb.ProduceRequest(partitions=[{"records": {"records": [{"value": b"v" * 20}] * 30_000}}])
+        calls.append(asyncio.ensure_future(stub.Produce(ordinary, timeout=60)))
+        while carrier.counting.parsed_count < 2:
+            await asyncio.sleep(0.001)
+    assert memory.waiting_count == 2
+    carrier.counting.may_answer.set()
+    assert [answer.throttle_ms for answer in await asyncio.gather(*calls)] == [400, 400, 400, 30_000]
+    assert memory.size_bytes == 0
 
 
 async def test_others_are_answered_while_a_request_is_parsed(

@@ -27,7 +27,7 @@ from logcluster.model.errors import InvalidRequest, InvalidRequiredAcks, LogClus
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import ANSWER_SIZE_BYTES_DEFAULT, FETCH_SIZE_BYTES_MAX
 from logcluster.rpc.callers import caller_of
-from logcluster.rpc.interceptors import answered_directly_by
+from logcluster.rpc.interceptors import DIRECT_PARTS_MAX, TooLargeForOneTurn, answered_directly_by
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget
 from logcluster.wire.fetch_answers import FetchedPart, encode_part, join_answer
@@ -111,9 +111,11 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         self, request: pb.ProduceRequest, caller: Caller, answer: Callable[[pb.ProduceResponse], None]
     ) -> None:
         """As `Produce`, for a carrier that needs no task per call, and a request that is quick to parse."""
-        items = request.partitions
+        items = request.partitions[:]  # a list is iterated faster
+        if len(items) > DIRECT_PARTS_MAX:
+            raise TooLargeForOneTurn
         call, response = self._open(request, items, caller, answer)
-        self._produce.append(call, _batches(items[:], response))  # a list is iterated faster
+        self._produce.append(call, _batches(items, response))
         if self._quotas is not None and self._quotas.is_on:
             self._measure(self._quotas, request, call, response)
         call.end()

@@ -11,20 +11,22 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 import grpc
-from google.protobuf.message import DecodeError, EncodeError
+from google.protobuf.message import EncodeError
 
 from logcluster.model import limits
 from logcluster.model.caller import Caller
+from logcluster.model.errors import InvalidRequest
 from logcluster.rpc.interceptors import CallMeasure, CallMeasures, DirectBehaviour
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.streams import NUMBER_BY_STATUS, STATUS_BY_NUMBER, MessageStream, MessageTooBig
 from logcluster.runtime.clock import perf_counter
+from logcluster.wire.status import status_from_error
 
 if TYPE_CHECKING:
     from logcluster.rpc.lane.server_connection import ServerConnection
 
 StatusCode = grpc.StatusCode
-CODEC_ERRORS = (DecodeError, EncodeError, ValueError, TypeError, AttributeError)
+CODEC_ERRORS = (EncodeError, ValueError, TypeError, AttributeError)
 
 
 class Metadatum(NamedTuple):
@@ -305,8 +307,8 @@ class ServerCall(MessageStream):
     async def _decode(self, payload: frames.Buffer) -> Any:
         try:
             return self._method.deserialize(payload)
-        except CODEC_ERRORS as error:
-            await self.abort(StatusCode.INTERNAL, f"Exception deserializing request! {error}")
+        except InvalidRequest as error:
+            await self.abort(*status_from_error(error))
 
     async def write(self, message: Any) -> None:
         """Send one response of a response stream; waits for the reader's credit.
@@ -441,8 +443,8 @@ class _Requests:
             raise StopAsyncIteration
         try:
             return call._method.deserialize(payload)
-        except CODEC_ERRORS as error:
-            await call.abort(StatusCode.INTERNAL, f"Exception deserializing request! {error}")
+        except InvalidRequest as error:
+            await call.abort(*status_from_error(error))
 
 
 def _too_large(size_bytes: int, size_bytes_max: int) -> str:

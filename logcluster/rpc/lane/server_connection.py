@@ -14,13 +14,14 @@ from logcluster.model.limits import UNAUTHENTICATED_REQUEST_BYTES_MAX
 from logcluster.rpc.admission import EXEMPT, Admission
 from logcluster.rpc.callers import client_id_in, host_of
 from logcluster.rpc.delegation import ON_BEHALF_OF_KEY, decode_caller
+from logcluster.rpc.interceptors import TooLargeForOneTurn
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.connection import LaneConnection
 from logcluster.rpc.lane.connection_slots import NODES_ONLY
-from logcluster.rpc.lane.context import CODEC_ERRORS, BoundMethod, DirectCall, ServerCall
+from logcluster.rpc.lane.context import BoundMethod, DirectCall, ServerCall
 from logcluster.rpc.lane.network import WRITE_BUFFER_SIZE_BYTES
 from logcluster.rpc.lane.unsent_output import UnsentOutput
-from logcluster.rpc.large_requests import UNPARSED
+from logcluster.rpc.large_requests import Unparsed
 from logcluster.rpc.request_budget import CROWDED_READ_BYTES, EVICTED, STALLED, Lease
 from logcluster.wire.grpc_details import SIZE_DETAILS
 from logcluster.wire.status import status_from_error
@@ -388,17 +389,10 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         if measure is not None:
             measure.request_size_bytes += len(payload) - position
         is_small = len(payload) < frames.LARGE_FRAME_SIZE_BYTES
-        try:
-            request = method.deserialize(payload[position:] if is_small else memoryview(payload)[position:])
-        except CODEC_ERRORS as error:
-            server.calls_total += 1
-            self.send_status(call_id, StatusCode.INTERNAL, f"Exception deserializing request! {error}")
-            if measure is not None:
-                measure.ended(StatusCode.INTERNAL.value[0], 0)
-            return
+        request = method.deserialize(payload[position:] if is_small else memoryview(payload)[position:])
         behaviour, boundary = method.direct, server.boundary
         shares = boundary.shares
-        if behaviour is None or type(request) is UNPARSED or (shares is not None and shares.is_timing):
+        if behaviour is None or type(request) is Unparsed or (shares is not None and shares.is_timing):
             self._start(method, call_id, deadline, block, client).start(request)
             return
         server.calls_total += 1
@@ -406,6 +400,10 @@ class ServerConnection(LaneConnection[ServerCall | DirectCall]):
         self.calls[call_id] = call = DirectCall(self, call_id, method, deadline)
         try:
             behaviour(request, client or self.caller, call.answer)
+        except TooLargeForOneTurn:
+            server.calls_total -= 1
+            server.direct_calls -= 1
+            self._start(method, call_id, deadline, block, client).start(request)
         except Exception as error:  # noqa: BLE001 - there is no other interceptor
             call.stop_now(*boundary.failure(method.path, error))
 
