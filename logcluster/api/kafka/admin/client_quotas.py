@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from logcluster.api.kafka.codec.costs import CHANGE_COST
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import error_fields
 from logcluster.api.kafka.principals import name_from_kafka, name_to_kafka
-from logcluster.api.kafka.requests import Served
+from logcluster.api.kafka.requests import Request, Served
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.core.controller.rights_requests import AlterQuotas, QuotaChange
@@ -39,7 +40,7 @@ class ClientQuotaRequests:
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
-        return DESCRIBE_CLIENT_QUOTAS.served(self.describe), ALTER_CLIENT_QUOTAS.served(self.alter)
+        return DESCRIBE_CLIENT_QUOTAS.served(self.describe), ALTER_CLIENT_QUOTAS.served_to(self.alter)
 
     async def describe(self, request: Any, caller: Caller) -> Any:
         """The quotas that a filter matches."""
@@ -57,16 +58,19 @@ class ClientQuotaRequests:
                 )
         return DESCRIBE_CLIENT_QUOTAS.response(**error_fields(None), entries=entries)
 
-    async def alter(self, request: Any, caller: Caller) -> Any:
+    async def alter(self, message: Any, request: Request) -> Any:
         """Set and remove quotas; one that cannot be harms those of no other."""
         entry = ALTER_CLIENT_QUOTAS.response.EntryData
         entries: list[Any] = []
-        for asked in request.entries:
+        for asked in message.entries:
+            await request.turns.begin(CHANGE_COST)
             error: LogClusterError | None = None
             try:
                 key = key_of([(one.entity_type, one.entity_name) for one in asked.entity])
                 changes = tuple(QuotaChange(key, one.key, None if one.remove else one.value) for one in asked.ops)
-                await self._changes.change(caller, AlterQuotas(changes=changes, validate_only=request.validate_only))
+                await self._changes.change(
+                    request.caller, AlterQuotas(changes=changes, validate_only=message.validate_only)
+                )
             except LogClusterError as refusal:
                 error = refusal
             entity = [

@@ -16,6 +16,7 @@ from logcluster.api.kafka.admin.config_entries import (
     ConfigSource,
 )
 from logcluster.api.kafka.brokers import KafkaBrokers
+from logcluster.api.kafka.codec.costs import CHANGE_COST
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import error_fields
 from logcluster.api.kafka.requests import Request, Served
@@ -72,8 +73,8 @@ class ConfigRequests:
         """What is answered here."""
         return (
             DESCRIBE_CONFIGS.served_to(self.describe),
-            ALTER_CONFIGS.served(self.replace),
-            INCREMENTAL_ALTER_CONFIGS.served(self.alter),
+            ALTER_CONFIGS.served_to(self.replace),
+            INCREMENTAL_ALTER_CONFIGS.served_to(self.alter),
             LIST_CONFIG_RESOURCES.served(self.list_resources),
         )
 
@@ -150,18 +151,18 @@ class ConfigRequests:
 
     # -- changing ------------------------------------------------------------------------------------------------------
 
-    async def alter(self, request: Any, caller: Caller) -> Any:
+    async def alter(self, message: Any, request: Request) -> Any:
         """Change single settings."""
 
         def edits(asked: Any, _overrides: Mapping[str, str]) -> list[Edit]:
             return [Edit(entry.name, entry.config_operation, entry.value) for entry in asked.configs]
 
         answers = await self._alter(
-            request, caller, edits, INCREMENTAL_ALTER_CONFIGS.response.AlterConfigsResourceResponse
+            message, request, edits, INCREMENTAL_ALTER_CONFIGS.response.AlterConfigsResourceResponse
         )
         return INCREMENTAL_ALTER_CONFIGS.response(responses=answers)
 
-    async def replace(self, request: Any, caller: Caller) -> Any:
+    async def replace(self, message: Any, request: Request) -> Any:
         """Set what is named, and everything else to its default."""
 
         def edits(asked: Any, overrides: Mapping[str, str]) -> list[Edit]:
@@ -172,24 +173,25 @@ class ConfigRequests:
                 raise InvalidRequest("duplicate config keys in the request")
             return replacing(values, key_of, overrides)
 
-        answers = await self._alter(request, caller, edits, ALTER_CONFIGS.response.AlterConfigsResourceResponse)
+        answers = await self._alter(message, request, edits, ALTER_CONFIGS.response.AlterConfigsResourceResponse)
         return ALTER_CONFIGS.response(responses=answers)
 
     async def _alter(
-        self, request: Any, caller: Caller, edits: Callable[[Any, Mapping[str, str]], Sequence[Edit]], answer: Any
+        self, message: Any, request: Request, edits: Callable[[Any, Mapping[str, str]], Sequence[Edit]], answer: Any
     ) -> list[Any]:
-        counts = Counter((asked.resource_type, asked.resource_name) for asked in request.resources)
+        counts = Counter((asked.resource_type, asked.resource_name) for asked in message.resources)
         answers: list[Any] = []
-        for (kind, name), asked in {(one.resource_type, one.resource_name): one for one in request.resources}.items():
+        for (kind, name), asked in {(one.resource_type, one.resource_name): one for one in message.resources}.items():
+            await request.turns.begin(CHANGE_COST)
             error: LogClusterError | None = None
             try:
                 if counts[kind, name] > 1:
                     raise InvalidRequest(f"duplicate resource {name!r} in the request")
-                change = self._change(caller, kind, name, edits, asked, validate_only=request.validate_only)
+                change = self._change(request.caller, kind, name, edits, asked, validate_only=message.validate_only)
                 if change is not None:
-                    await self._changes.change(caller, change)
+                    await self._changes.change(request.caller, change)
                 if isinstance(change, AlterSettings) and self._on_settings_changed is not None:
-                    await self._on_settings_changed(caller, change)
+                    await self._on_settings_changed(request.caller, change)
             except LogClusterError as refusal:
                 error = refusal
             answers.append(answer(resource_type=kind, resource_name=name, **error_fields(error)))

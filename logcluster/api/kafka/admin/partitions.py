@@ -64,6 +64,7 @@ class PartitionRequests:
             if not left:
                 cursor = response.Cursor(topic_name=name, partition_index=0)
                 break
+            await request.turns.begin(PARTITION_COST)
             try:
                 topic = self._metadata.topic(request.caller, image, name, validates_name=True)
             except LogClusterError as error:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import Any, Final
 
+from logcluster.api.kafka.codec.costs import CHANGE_COST
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import error_fields
-from logcluster.api.kafka.requests import Served
+from logcluster.api.kafka.requests import Request, Served
 from logcluster.broker.requests.admin import AdminRequests
 from logcluster.broker.requests.rights import RightsRequests
 from logcluster.core.controller.rights_requests import AlterUser, CreateUser
@@ -39,7 +40,7 @@ class ScramUserRequests:
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
-        return DESCRIBE_SCRAM.served(self.describe), ALTER_SCRAM.served(self.alter)
+        return DESCRIBE_SCRAM.served(self.describe), ALTER_SCRAM.served_to(self.alter)
 
     async def describe(self, request: Any, caller: Caller) -> Any:
         """Who has a password, and for which mechanisms."""
@@ -62,19 +63,20 @@ class ScramUserRequests:
             results.append(result(user=name, credential_infos=infos, **error_fields(error)))
         return DESCRIBE_SCRAM.response(**error_fields(None), results=results)
 
-    async def alter(self, request: Any, caller: Caller) -> Any:
+    async def alter(self, message: Any, request: Request) -> Any:
         """Set and remove passwords. A user who is not there is made; one whose last password goes stays, without."""
         result = ALTER_SCRAM.response.AlterUserScramCredentialsResult
         results: list[Any] = []
-        for name in dict.fromkeys(one.name for one in (*request.deletions, *request.upsertions)):
+        by_user: defaultdict[str, tuple[list[Any], list[Any]]] = defaultdict(lambda: ([], []))
+        for one in message.deletions:
+            by_user[one.name][0].append(one)
+        for one in message.upsertions:
+            by_user[one.name][1].append(one)
+        for name, (deletions, upsertions) in by_user.items():
+            await request.turns.begin(CHANGE_COST)
             error: LogClusterError | None = None
             try:
-                await self._alter(
-                    caller,
-                    name,
-                    deletions=[one for one in request.deletions if one.name == name],
-                    upsertions=[one for one in request.upsertions if one.name == name],
-                )
+                await self._alter(request.caller, name, deletions=deletions, upsertions=upsertions)
             except LogClusterError as refusal:
                 error = refusal
             results.append(result(user=name, **error_fields(error)))

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry
 from logcluster.api.kafka.brokers import KafkaBrokers
+from logcluster.api.kafka.codec.costs import CHANGE_COST, PART_COST
 from logcluster.api.kafka.codec.messages import MessageApi, from_uuid, to_uuid
 from logcluster.api.kafka.errors import POLICY_VIOLATION, error_code, error_fields
 from logcluster.api.kafka.requests import Request, Served, slow_down
@@ -116,6 +117,7 @@ class TopicRequests:
         topics = [*by_name, *message.topics]
         counts = Counter((topic.name, topic.topic_id) for topic in topics)
         for key, topic in {(topic.name, topic.topic_id): topic for topic in topics}.items():
+            await request.turns.begin(PART_COST)
             try:
                 if counts[key] > 1:
                     raise InvalidRequest("duplicate topic in the request")
@@ -170,6 +172,7 @@ class TopicRequests:
         answer = CREATE_PARTITIONS.response.CreatePartitionsTopicResult
         answers: list[Any] = []
         for topic, error in _each_once(message.topics):
+            await request.turns.begin(CHANGE_COST)
             if error is None:
                 change = CreatePartitions(
                     topic=topic.name,

@@ -14,6 +14,7 @@ from logcluster.api.kafka.codec.partitions import (
     Endpoint,
     Leader,
     TopicNames,
+    check_part_count,
     read_partitions,
     tagged,
     write_endpoints,
@@ -128,6 +129,7 @@ def _skip_forgotten_topics(reader: Reader, version: int) -> Steps[None]:
         reader.position += INT32.size * partition_count
         reader.end_of_part()
         if not count % PARTS_PER_STEP:
+            check_part_count(count)
             yield STEP_COST
 
 

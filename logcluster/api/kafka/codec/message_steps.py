@@ -7,35 +7,56 @@ structure that is not itself the element of an array.
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any, Final
 
 from logcluster.api.kafka.codec.costs import PARTS_PER_STEP, STEP_COST
 from logcluster.api.kafka.codec.primitives import Reader, size
 from logcluster.api.kafka.codec.structures import Layout, Slot, layout_of
-from logcluster.model.limits import PARTITIONS_PER_REQUEST_MAX
+from logcluster.model.errors import InvalidRequest
+from logcluster.model.limits import LIST_ENTRIES_MAX, PARTITIONS_PER_REQUEST_MAX
 from logcluster.model.steps import Steps
 
-AT_ONCE_SIZE_BYTES_MAX: Final = 16 * 1024
-"""Whatever is in a request of this size, it is read within some milliseconds."""
+AT_ONCE_SIZE_BYTES_MAX: Final = LIST_ENTRIES_MAX
+"""Whatever is in a request of this size, it exceeds no limit, and is read within some milliseconds."""
 PARTS_MAX: Final = 2 * PARTITIONS_PER_REQUEST_MAX
 """Of one request, with the entries of all lists; each takes some hundred bytes of memory."""
+_LONG_ARRAYS: Final = frozenset(
+    {"topics", "topic_partitions", "partitions", "partition_indexes", "forgotten_topics_data"}
+    | {"assignments", "broker_ids", "replicas", "acknowledgement_batches", "acknowledge_types"}
+)
+"""They list partitions, or what is said of each, so only `PARTS_MAX` applies. Others have `LIST_ENTRIES_MAX`."""
+_EXCEPTIONS: Final = {
+    "AddPartitionsToTxnRequest": dict.fromkeys(("topics", "partitions"), LIST_ENTRIES_MAX),
+    "AlterReplicaLogDirsRequest": {"topics": LIST_ENTRIES_MAX},
+    "ConsumerGroupHeartbeatRequest": {"subscribed_topic_names": 2 * LIST_ENTRIES_MAX},
+    "CreatePartitionsRequest": {"topics": LIST_ENTRIES_MAX},
+    "CreateTopicsRequest": {"topics": LIST_ENTRIES_MAX, "configs": PARTS_MAX},
+    "DeleteTopicsRequest": {"topics": LIST_ENTRIES_MAX},
+    "DescribeConfigsRequest": dict.fromkeys(("resources", "configuration_keys"), PARTS_MAX),
+    "DescribeQuorumRequest": dict.fromkeys(("topics", "partitions"), LIST_ENTRIES_MAX),
+}
 
 
 def read_in_steps(message_class: Any, data: memoryview, version: int) -> Steps[Any]:
     """Read a request.
 
     Raises:
-        IndexError, ValueError, struct.error: there is none, or it has too many parts.
+        IndexError, ValueError, struct.error: there is none.
+        InvalidRequest: an array is too long, which is known before its elements are read.
     """
     layout = layout_of(message_class, version)
-    message = yield from _Reading(Reader(data, 0, is_flexible=layout.is_flexible)).structure(layout)
+    limits = dict.fromkeys(_LONG_ARRAYS, PARTS_MAX) | _EXCEPTIONS.get(message_class.__name__, {})
+    message = yield from _Reading(Reader(data, 0, is_flexible=layout.is_flexible), limits).structure(layout)
     message.version = version
     return message
 
 
 class _Reading:
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, reader: Reader, limits: dict[str, int]) -> None:
         self._reader = reader
+        self._limits = limits
+        self._declared: Counter[str] = Counter()
         self._part_count = 0
 
     def structure(self, layout: Layout) -> Steps[Any]:
@@ -49,6 +70,7 @@ class _Reading:
     def _array(self, slot: Slot) -> Steps[list[Any] | None]:
         if (length := self._reader.nullable_size()) is None:
             return None
+        self._count(slot.field.name, length)
         entries: list[Any] = []
         for _ in range(length):
             if slot.inner is None or slot.inner.is_flat:
@@ -57,10 +79,15 @@ class _Reading:
                 entries.append((yield from self.structure(slot.inner)))
             self._part_count += 1
             if not self._part_count % PARTS_PER_STEP:
-                if self._part_count > PARTS_MAX:
-                    raise ValueError(f"the message has more than {PARTS_MAX:,} elements")
                 yield STEP_COST
         return entries
+
+    def _count(self, name: str, length: int) -> None:
+        self._declared[name] += length
+        if self._declared[name] > (count_max := self._limits.get(name, LIST_ENTRIES_MAX)):
+            raise InvalidRequest(f"the request has more than {count_max:,} elements in {name}")
+        if self._declared.total() > PARTS_MAX:
+            raise InvalidRequest(f"the request has more than {PARTS_MAX:,} elements")
 
 
 def has_many_parts(answer: Any) -> bool:

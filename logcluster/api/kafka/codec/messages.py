@@ -69,6 +69,7 @@ class MessageApi:
 
         Raises:
             FrameError: there is none.
+            InvalidRequest: it exceeds a limit.
         """
         frame, version = request.frame, request.version
         try:
@@ -97,18 +98,19 @@ class MessageApi:
         """As `served`, for a handler that has to know more of who asks."""
 
         async def answer(request: Request) -> Answer:
-            message = await self.read(request)
             try:
-                response = await handler(message, request)
+                response = await handler(await self.read(request), request)
             except LogClusterError as error:
-                return Refusal((await self.write(self._refusal(error), request.version, request.turns),), error)
+                return Refusal(
+                    (await self.write(self._refusal(error, request.version), request.version, request.turns),), error
+                )
             return (await self.write(response, request.version, request.turns),)
 
         return Served(self.api, answer)
 
-    def _refusal(self, error: LogClusterError) -> Any:
+    def _refusal(self, error: LogClusterError, version: int) -> Any:
         fields = self.response.fields
-        if "error_code" not in fields:
+        if "error_code" not in fields or version not in fields["error_code"].versions:
             raise error
         told = {"error_message": error.message} if "error_message" in fields else {}
         return self.response(error_code=self._code_of(error), **told)

@@ -15,6 +15,8 @@ INT16: Final = Struct(">h")
 INT32: Final = Struct(">i")
 UUID_SIZE_BYTES: Final = 16
 UNSIGNED_SIZE_BYTES_MAX: Final = 5
+TEXT_SIZE_BYTES_MAX: Final = 2**15 - 1
+"""As in Kafka, also where the length has room for more."""
 TAGS_MAX: Final = 100
 """Of one structure; the protocol knows three at most."""
 READ_ERRORS: Final = (IndexError, ValueError, struct_error)
@@ -71,6 +73,11 @@ def after_tags(data: Buffer, position: int) -> int:
     return position
 
 
+def long_text(size_bytes: int) -> ValueError:
+    """The error for a string above `TEXT_SIZE_BYTES_MAX`."""
+    return ValueError(f"a string has {size_bytes:,} bytes; the limit is {TEXT_SIZE_BYTES_MAX:,}")
+
+
 class Reader:
     """Reads the fields of one message in order.
 
@@ -116,6 +123,8 @@ class Reader:
     def text(self) -> str | None:
         """A string; None: null."""
         length = self._length(INT16)
+        if length > TEXT_SIZE_BYTES_MAX:
+            raise long_text(length)
         return None if length < 0 else str(self._take(length), "utf-8")
 
     def name(self) -> str:

@@ -25,8 +25,10 @@ from logcluster.api.kafka.codec.primitives import (
     INT16,
     INT32,
     READ_ERRORS,
+    TEXT_SIZE_BYTES_MAX,
     UUID_SIZE_BYTES,
     after_tags,
+    long_text,
     read_unsigned,
     size,
     text,
@@ -141,6 +143,8 @@ def _read_length(frame: memoryview, position: int, is_flexible: bool, layout: St
 def _read_text(frame: memoryview, position: int, is_flexible: bool) -> tuple[str | None, int]:
     """If the text is truncated, reading the field after it fails."""
     length, start = _read_length(frame, position, is_flexible, INT16)
+    if length > TEXT_SIZE_BYTES_MAX:
+        raise long_text(length)
     return (None, start) if length < 0 else (str(frame[start : start + length], "utf-8"), start + length)
 
 

@@ -6,8 +6,8 @@ from typing import Any, Final, NamedTuple
 
 from logcluster.api.kafka.codec.messages import MessageApi
 from logcluster.api.kafka.errors import coordinator_error_code, error_code
-from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Served
-from logcluster.broker.requests.partitions import check_partition_count
+from logcluster.api.kafka.requests import REQUEST_TIMEOUT_MS, Request, Served
+from logcluster.broker.requests.partitions import check_partition_count, in_turns
 from logcluster.broker.requests.producers import ProducerRequests
 from logcluster.broker.requests.transactions import TransactionRequests, VisibleTransaction, check_id_count
 from logcluster.core.coordinators.transactions.requests import TransactionState
@@ -47,7 +47,7 @@ class TransactionAdminRequests:
         return (
             LIST_TRANSACTIONS.served(self.list_transactions),
             DESCRIBE_TRANSACTIONS.served(self.describe_transactions),
-            DESCRIBE_PRODUCERS.served(self.describe_producers),
+            DESCRIBE_PRODUCERS.served_to(self.describe_producers),
         )
 
     async def list_transactions(self, request: Any, caller: Caller) -> Any:
@@ -104,17 +104,20 @@ class TransactionAdminRequests:
             topics=[state.TopicData(topic=topic, partitions=numbers) for topic, numbers in partitions.items()],
         )
 
-    async def describe_producers(self, request: Any, caller: Caller) -> Any:
+    async def describe_producers(self, message: Any, request: Request) -> Any:
         """Say who writes to partitions; errors are per partition."""
         response = DESCRIBE_PRODUCERS.response
-        check_partition_count([index for topic in request.topics for index in topic.partition_indexes])
+        check_partition_count([index for topic in message.topics for index in topic.partition_indexes])
         return response(
             topics=[
                 response.TopicResponse(
                     name=topic.name,
-                    partitions=[self._partition(caller, topic.name, index) for index in topic.partition_indexes],
+                    partitions=[
+                        self._partition(request.caller, topic.name, index)
+                        async for index in in_turns(topic.partition_indexes, request.turns)
+                    ],
                 )
-                for topic in request.topics
+                async for topic in in_turns(message.topics, request.turns)
             ]
         )
 

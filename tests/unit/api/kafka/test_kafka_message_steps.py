@@ -18,6 +18,7 @@ from logcluster.api.kafka.codec.primitives import READ_ERRORS
 from logcluster.api.kafka.codec.structures import message_class
 from logcluster.api.kafka.requests import Request
 from logcluster.model.caller import NOBODY
+from logcluster.model.errors import InvalidRequest
 from logcluster.model.steps import run_all
 from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 
@@ -166,11 +167,36 @@ async def test_a_large_request_and_its_answer_leave_turns_to_others() -> None:
     assert max(turns.costs) < TURN_COST_MAX
 
 
-async def test_a_request_of_too_many_parts_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_request_of_too_many_parts_is_refused_before_they_are_read(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(message_steps, "PARTS_MAX", 1_000)
-    request = Request(OFFSETS.api, 7, 1, NOBODY, offsets_request(2_000), 0)
-    with pytest.raises(FrameError, match="more than 1,000 elements"):
-        await OFFSETS.read(request)
+    turns = NotedTurns()
+    with pytest.raises(InvalidRequest, match="more than 1,000 elements"):
+        await OFFSETS.read(Request(OFFSETS.api, 7, 1, NOBODY, offsets_request(2_000), 0, turns=turns))
+    assert turns.costs == []
+
+
+async def test_a_long_list_gets_an_error_code_if_the_response_has_one() -> None:
+    async def unanswered(request: Any, caller: Any) -> Any:
+        raise AssertionError
+
+    join, describe = APIS["JoinGroup"], APIS["DescribeGroups"]
+    data = join.request(protocols=[join.request.JoinGroupRequestProtocol()] * 10_001).encode(version=9)
+    refusal = await join.served(unanswered).handler(Request(join.api, 9, 1, NOBODY, data, 0))
+    assert join.response.decode(b"".join(refusal), 9).error_code == InvalidRequest.code
+    data = describe.request(groups=[""] * 10_001).encode(version=5)
+    with pytest.raises(InvalidRequest, match="more than 10,000 elements in groups"):
+        await describe.served(unanswered).handler(Request(describe.api, 5, 1, NOBODY, data, 0))
+
+
+async def test_a_string_has_kafkas_limit_in_flexible_versions() -> None:
+    api = APIS["DescribeGroups"]
+
+    def request(size_bytes: int) -> Request:
+        return Request(api.api, 5, 1, NOBODY, api.request(groups=["g" * size_bytes]).encode(version=5), 0)
+
+    await api.read(request(32_767))
+    with pytest.raises(FrameError, match="the limit is 32,767"):
+        await api.read(request(32_768))
 
 
 @pytest.mark.parametrize("count", [1, 2_000])
