@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from dataclasses import replace
 from typing import Any, Final
 
@@ -15,7 +15,7 @@ from logcluster.core.amqp.messages import Content
 from logcluster.core.catalog.policies import POLICY_CHANGES_MAX
 from logcluster.model.errors import InvalidRequest, LogClusterError, RequestTimedOut, ReservedName
 from logcluster.model.printable import truncate_utf8
-from logcluster.model.routing.entries import resource_name
+from logcluster.model.routing.entries import Policy, resource_name
 from logcluster.rpc.callers import caller_of
 from logcluster.runtime.fan_out import fan_out
 from logcluster.runtime.loop_budget import LoopBudget
@@ -162,9 +162,16 @@ class RoutingServicer(routing_pb2_grpc.RoutingServiceServicer):
     ) -> pb.ChangePoliciesResponse:
         if len(request.stored) + len(request.deleted) > POLICY_CHANGES_MAX:
             raise InvalidRequest(f"a request can change at most {POLICY_CHANGES_MAX} policies")
-        stored, deleted = map(policy_from_proto, request.stored), map(policy_from_proto, request.deleted)
+        stored, deleted = await self._policies(request.stored), await self._policies(request.deleted)
         await self._requests.change_policies(caller_of(context), stored, deleted)
         return pb.ChangePoliciesResponse()
+
+    async def _policies(self, messages: Iterable[Any]) -> list[Policy]:
+        policies = []
+        for message in messages:
+            await self._turns.begin(len(message.definition_json))
+            policies.append(policy_from_proto(message))
+        return policies
 
     async def PublishMessage(  # noqa: N802
         self, request: pb.PublishMessageRequest, context: Context

@@ -15,7 +15,7 @@ from logcluster.core.catalog.records import (
     with_author,
 )
 from logcluster.core.coordinators.machine import RecordCodec
-from logcluster.model.errors import CorruptMessage, InvalidRequest
+from logcluster.model.errors import CorruptMessage, InvalidRequest, PreconditionFailed
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Policy
 from logcluster.wire import cloud_queues, routing_entries
@@ -87,7 +87,7 @@ def decode_entry(value: bytes) -> Entry | None:
             case "topic_removal":
                 removal = message.topic_removal
                 return TopicRemoval(removal.topic, TopicId(removal.topic_id) if removal.topic_id else None)
-    except (DecodeError, InvalidRequest) as error:
+    except (DecodeError, InvalidRequest, PreconditionFailed) as error:
         raise CorruptMessage(f"invalid entry in the catalog: {error}") from error
     return None
 

@@ -1,9 +1,14 @@
-"""Converts catalog entries to and from their protobuf messages. Malformed messages raise `InvalidRequest`."""
+"""Converts catalog entries to and from their protobuf messages.
+
+Malformed messages raise `InvalidRequest`, and oversized arguments `PreconditionFailed`.
+"""
 
 from __future__ import annotations
 
 from typing import Final, cast, get_args
 
+from logcluster.core.catalog.policies import DEFINITION_SIZE_BYTES_MAX
+from logcluster.core.catalog.validation import arguments_from_json
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
@@ -21,7 +26,7 @@ from logcluster.model.routing.entries import (
     QueueOptions,
     Table,
 )
-from logcluster.model.routing.table_json import table_from_json, table_to_json
+from logcluster.model.routing.table_json import table_to_json
 from logcluster.wire.gen.logcluster.v1 import routing_entries_pb2 as pb
 
 _EXCHANGE_TYPES: Final = get_args(ExchangeType)
@@ -51,7 +56,7 @@ def exchange_from_proto(message: pb.ExchangeEntry) -> Exchange:
         is_auto_delete=message.is_auto_delete,
         is_internal=message.is_internal,
         policy=_applied_from_proto(message.policy) if message.HasField("policy") else None,
-        arguments=table_from_json(message.arguments_json),
+        arguments=arguments_from_json(message.arguments_json),
     )
 
 
@@ -90,7 +95,7 @@ def queue_from_proto(message: pb.QueueEntry) -> NamedQueue:
         name=message.name,
         is_durable=message.is_durable,
         is_auto_delete=message.is_auto_delete,
-        arguments=table_from_json(message.arguments_json),
+        arguments=arguments_from_json(message.arguments_json),
         owner=owner_from_proto(message.owner) if message.HasField("owner") else None,
         options=_options_from_proto(message.options) if message.HasField("options") else NO_OPTIONS,
         id=message.id,
@@ -117,7 +122,7 @@ def binding_from_proto(message: pb.BindingEntry) -> Binding:
         destination=message.destination,
         destination_type="exchange" if message.is_to_exchange else "queue",
         routing_key=message.routing_key,
-        arguments=table_from_json(message.arguments_json),
+        arguments=arguments_from_json(message.arguments_json),
     )
 
 
@@ -142,7 +147,7 @@ def policy_from_proto(message: pb.PolicyEntry) -> Policy:
         pattern=message.pattern,
         apply_to=cast(PolicyTarget, message.apply_to or "all"),
         priority=message.priority,
-        definition=table_from_json(message.definition_json),
+        definition=arguments_from_json(message.definition_json, size_bytes_max=DEFINITION_SIZE_BYTES_MAX),
         is_operator=message.is_operator,
     )
 
@@ -156,7 +161,7 @@ def _applied_to_proto(policy: AppliedPolicy | None) -> pb.AppliedPolicy | None:
 
 
 def _applied_from_proto(message: pb.AppliedPolicy) -> AppliedPolicy:
-    definition = table_from_json(message.definition_json)
+    definition = arguments_from_json(message.definition_json)
     return AppliedPolicy(name=message.name, operator_name=message.operator_name, definition=definition)
 
 

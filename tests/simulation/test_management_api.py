@@ -4,6 +4,7 @@ import asyncio
 from contextlib import contextmanager
 from unittest import mock
 
+from support.allocations import allocating_less_than
 from support.console import HttpVisitor
 from support.sim.console import client_of, with_console
 
@@ -323,3 +324,18 @@ async def test_acls_and_quotas_apply_and_hidden_is_not_absent(cluster, api):
     for _ in range(6):
         await api.publish("mine", "x" * 50_000, properties={"user_id": "alice"})
     assert world.driver.clock.monotonic_ms() - started_ms > 10_000
+
+
+@scenario()
+async def test_a_body_is_measured_before_it_is_parsed(cluster, api):
+    wide, deep = b'{"arguments":{"a":[' + b"[]," * 1_100_000 + b"1]}}", b'{"arguments":' + b"[" * 5_000
+    await api.expect(201, "PUT", "queues/%2F/small")
+    for method, path in [("PUT", "queues/%2F/q"), ("POST", "definitions"), ("POST", "definitions/%2F")]:
+        for body, excess in [(wide, "0 values"), (deep, "more than 100 levels of nesting")]:
+            with allocating_less_than(4 * len(wide)):
+                response = await api.request(method, path, content=body)
+            assert (response.status_code, response.json()["reason"].endswith(excess)) == (400, True)
+    refusal = await api.expect(400, "PUT", "queues/%2F/q", {"arguments": {"a": [0] * 9_000}})
+    assert "the limit is 16384 bytes as JSON" in refusal["reason"]
+    assert await api.names("queues") == ["small"]
+    assert await api.publish("small", "[1," * 200_000) == {"routed": True}

@@ -5,11 +5,15 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from typing import Final
 
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.routing.entries import FieldValue, Table
 from logcluster.model.routing.table_json import table_from_json, table_from_plain, table_to_plain
+
+TEXT_LENGTH_MAX: Final = 512 * 1024
+"""Four times the largest table that a message can have."""
 
 
 def pairs_of(table: Table) -> list[str]:
@@ -30,8 +34,10 @@ def table_from_lines(text: str) -> dict[str, FieldValue]:
     """Read one pair per line, or one JSON object.
 
     Raises:
-        InvalidRequest: a line is not a pair, a key is repeated, or a value is malformed.
+        InvalidRequest: the text is too long, a line is not a pair, a key is repeated, or a value is malformed.
     """
+    if len(text) > TEXT_LENGTH_MAX:
+        raise InvalidRequest(f"the text has {len(text):,} characters; the limit is {TEXT_LENGTH_MAX:,}")
     if text.lstrip().startswith("{"):
         return table_from_json(text)
     texts: dict[str, str] = {}

@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 from logcluster.apps.schema_registry.errors import Code, RegistryError
 from logcluster.apps.schema_registry.records import MODES, Config, Definition, Reference
 from logcluster.apps.schema_registry.state import LATEST, NUMBER_MAX
+from logcluster.model.json_limits import json_excess
 from logcluster.schemas.formats import COMPATIBILITY_LEVELS, SCHEMA_TYPES
 
 SUBJECT_BYTES_MAX: Final = 255
@@ -18,6 +19,9 @@ REFERENCES_MAX: Final = 100
 ANNOTATION_BYTES_MAX: Final = 64 * 1024
 """For each of `metadata` and `ruleSet`."""
 ANNOTATION_DEPTH_MAX: Final = 16
+BODY_VALUES_MAX: Final = 50_000
+"""More than both annotations and all references can have. The schema is one string."""
+BODY_DEPTH_MAX: Final = 100
 NO_CONTEXTS: Final = "This registry does not support contexts."
 _GUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _INTEGER: Final = re.compile(r"-?[0-9]{1,18}")
@@ -111,10 +115,12 @@ def schema_id(text: str) -> int:
 
 def _object(body: bytes, allowed: Collection[str]) -> dict[str, Any]:
     """The fields of a body that are not null. A field that the registry would drop is refused."""
+    if excess := json_excess(body, values_max=BODY_VALUES_MAX, depth_max=BODY_DEPTH_MAX):
+        raise RegistryError(Code.BAD_REQUEST, f"The body has {excess}.")
     try:
         fields = json.loads(body)
         json.dumps(fields, ensure_ascii=False, allow_nan=False).encode()  # refuses NaN and half a surrogate pair
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise RegistryError(Code.BAD_REQUEST, f"The body is not valid JSON: {str(error)[:200]}") from None
     if not isinstance(fields, dict):
         raise RegistryError(Code.BAD_REQUEST, "The body must be a JSON object.")
@@ -177,16 +183,10 @@ def _annotation(fields: dict[str, Any], name: str) -> dict[str, Any] | None:
         return None
     if not isinstance(value, dict) or not isinstance(value.get("properties") or {}, dict):
         raise _invalid(f"the field {name!r} and its 'properties' must be objects")
-    if not _is_shallow(value, ANNOTATION_DEPTH_MAX) or len(json.dumps(value)) > ANNOTATION_BYTES_MAX:
+    text = json.dumps(value)
+    if len(text) > ANNOTATION_BYTES_MAX or json_excess(text, values_max=len(text), depth_max=ANNOTATION_DEPTH_MAX):
         raise _invalid(f"the field {name!r} exceeds {ANNOTATION_BYTES_MAX} bytes or {ANNOTATION_DEPTH_MAX} levels")
     return value
-
-
-def _is_shallow(value: object, depth: int) -> bool:
-    if not isinstance(value, dict | list):
-        return True
-    children = value.values() if isinstance(value, dict) else value
-    return depth > 0 and all(_is_shallow(child, depth - 1) for child in children)
 
 
 def config(body: bytes, subject: str | None) -> Config:

@@ -8,6 +8,7 @@ from typing import Final, cast, get_args
 
 from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.model.errors import PreconditionFailed, ReservedName
+from logcluster.model.json_limits import json_excess
 from logcluster.model.limits import TOPIC_NAME_LENGTH_MAX
 from logcluster.model.routing.entries import (
     CONSISTENT_HASH,
@@ -30,12 +31,14 @@ from logcluster.model.routing.holding import (
     holding_topic,
     is_holding,
 )
-from logcluster.model.routing.table_json import table_to_json
+from logcluster.model.routing.table_json import table_from_json, table_to_json
 
 NAME_SIZE_BYTES_MAX: Final = 255
 ARGUMENTS_SIZE_BYTES_MAX: Final = 16 * 1024
 """The limit for one entry's arguments, as JSON."""
 ARGUMENTS_DEPTH_MAX: Final = 16
+ARGUMENTS_VALUES_MAX: Final = ARGUMENTS_SIZE_BYTES_MAX // 2
+"""More values cannot fit, so they are refused before they are decoded."""
 DURATION_MS_MAX: Final = 315_360_000_000
 """Ten years, as in RabbitMQ."""
 INT64_MAX: Final = 2**63 - 1
@@ -243,6 +246,18 @@ class _Arguments:
         if not isinstance(value, bool):
             raise self.invalid(key, f"expected a boolean, not {value!r}")
         return value
+
+
+def arguments_from_json(text: str, *, size_bytes_max: int = ARGUMENTS_SIZE_BYTES_MAX) -> dict[str, FieldValue]:
+    """As `table_from_json`, but without parsing what cannot be valid. The exact limits apply to the parsed table."""
+    # A tag can double the depth.
+    if excess := json_excess(text, values_max=size_bytes_max // 2, depth_max=2 * ARGUMENTS_DEPTH_MAX + 1):
+        raise PreconditionFailed(
+            f"the arguments have {excess}; the limit is {size_bytes_max} bytes as JSON, "
+            f"nested at most {ARGUMENTS_DEPTH_MAX} deep",
+            hint=_HINT,
+        )
+    return table_from_json(text)
 
 
 def _check_table(table: Table) -> None:

@@ -5,23 +5,20 @@ from __future__ import annotations
 import json
 import math
 import re
-from itertools import accumulate
 from typing import Any, Final
 
+from logcluster.model.json_limits import json_excess
 from logcluster.schemas.formats.limits import JSON_NESTING_MAX
 from logcluster.schemas.formats.parsed import InvalidSchema
 
-# The closing quote is optional so that an unterminated string is scanned only once.
-_NOT_A_BRACKET: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[^"\[\]{}]++', re.DOTALL)
 _PROTOBUF: Final = re.compile(r"^(?:syntax ?=|edition ?=|message \w)", re.MULTILINE)
 _ADVICE_LENGTH_MAX: Final = 4_096
 
 
 def load_json(text: str) -> Any:
     """Parse `text`, after checking its nesting."""
-    depth = max(accumulate(1 if bracket in "[{" else -1 for bracket in _NOT_A_BRACKET.sub("", text)), default=0)
-    if depth > JSON_NESTING_MAX:
-        raise InvalidSchema(f"the schema is nested {depth:,} levels deep, and the limit is {JSON_NESTING_MAX}")
+    if excess := json_excess(text, values_max=len(text), depth_max=JSON_NESTING_MAX):
+        raise InvalidSchema(f"the schema has {excess}")
     try:
         document = json.loads(text, parse_float=_finite, parse_constant=_finite, parse_int=_integer)
         dump_json(document).encode()

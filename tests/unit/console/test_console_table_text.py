@@ -15,3 +15,9 @@ def test_a_table_survives_being_edited():
 def test_malformed_lines_are_refused(text):
     with pytest.raises(InvalidRequest):
         table_from_lines(text)
+
+
+@pytest.mark.parametrize("start", ['{"a":[', "a=["])
+def test_a_long_text_is_not_parsed(start):
+    with pytest.raises(InvalidRequest, match="the limit is 524,288"):
+        table_from_lines(start + "[]," * 200_000)

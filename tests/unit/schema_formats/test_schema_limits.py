@@ -42,7 +42,7 @@ def test_text_that_no_format_accepts(schema_type, text, message):
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("[" * 100_000, "nested 100,000 levels deep"),
+        ("[" * 100_000, "more than 100 levels of nesting"),
         ('{\n"a" 1}', "line 2, column 5"),
         ('"' + '\\"' * 400_000, "not valid JSON"),
         ('{"a": "\\ud800"}', "surrogate"),

@@ -4,6 +4,7 @@ import asyncio
 import json
 
 import pytest
+from support.allocations import allocating_less_than
 from support.sim.registries import record, request
 
 from logcluster.apps.schema_registry import app as application
@@ -453,3 +454,13 @@ async def test_a_verbose_check_reports_an_invalid_schema_as_incompatible(rest, e
     verdict = await rest.ok(f"{line}?verbose=true", invalid)
     assert verdict["is_compatible"] is False and verdict["messages"][0].startswith("Invalid schema")
     assert await rest.code(line, invalid) == 42201
+
+
+async def test_a_body_is_measured_before_it_is_parsed(rest):
+    wide = b'{"metadata":[' + b"[]," * 500_000 + b"1]}"
+    for line in ("POST /subjects/a/versions", "PUT /config", "PUT /mode"):
+        for body, excess in [(wide, "50,000 values"), (b"[" * 5_000, "100 levels of nesting")]:
+            with allocating_less_than(4 * len(wide)):
+                reply = await rest(line, body)
+            assert (reply.status, reply.value["message"]) == (400, f"The body has more than {excess}.")
+    assert await rest.add("a", {"schema": json.dumps({"type": "string", "examples": [[]] * 60_000})})

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
+from support.allocations import allocating_less_than
 
 from fuzz.sqs_rig import Rig, http_request, sqs_rig
 from fuzz.targets.sqs import ARN
@@ -62,6 +63,7 @@ REFUSALS: dict[str, list[tuple[Any, str]]] = {
         (b'{"QueueUrl": "jobs", "MessageBody": "\\ude00"}', "SerializationException"),
         (b'{"QueueUrl": "jobs", "MessageBody": "\xff"}', "SerializationException"),
         (b'{"Other":' + b"[" * MIB, "SerializationException"),
+        ({"MessageBody": "a", "Other": [[]] * 10_001}, "SerializationException"),
         (b'{"MessageBody": "a"}', "MissingParameter"),
         ({}, "MissingParameter"),
         ({"MessageBody": ""}, "MissingParameter"),
@@ -147,6 +149,13 @@ async def test_an_invalid_sqs_request_gets_400_and_changes_nothing(rig: Rig, act
 async def test_the_largest_message_fits_however_it_is_escaped(rig: Rig) -> None:
     assert "MessageId" in await call(rig, "SendMessage", b'{"QueueUrl":"jobs","MessageBody":"%s"}' % (b"\\u003c" * MIB))
     assert rig.broker.sent[0].body == b"<" * MIB
+
+
+async def test_a_long_list_is_not_parsed_but_a_message_may_contain_one(rig: Rig) -> None:
+    names = b'{"QueueUrl":"jobs","AttributeNames":[%s""]}' % (b'"ab",' * 400_000)
+    with allocating_less_than(6 * len(names)):
+        assert (await call(rig, "GetQueueAttributes", names))["Error"] == "SerializationException"
+    assert "MessageId" in await call(rig, "SendMessage", {"MessageBody": json.dumps([["a"]] * 50_000)})
 
 
 def test_the_digest_of_attributes_is_that_of_amazons_sdks() -> None:

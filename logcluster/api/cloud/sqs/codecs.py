@@ -14,8 +14,12 @@ from logcluster.core.cloud.sqs import query
 from logcluster.core.cloud.sqs.errors import SqsError, missing
 from logcluster.core.cloud.sqs.messages import Result
 from logcluster.model.abbreviation import abbreviated
+from logcluster.model.json_limits import json_excess
 
 SNS_VERSION: Final = "2010-03-31"
+JSON_VALUES_MAX: Final = 10_000
+"""A receive may name two lists of 1,000 attributes; other requests have fewer values."""
+JSON_DEPTH_MAX: Final = 32
 
 _JSON: Final = ("Content-Type", "application/x-amz-json-1.0")
 _XML: Final = ("Content-Type", "text/xml; charset=utf-8")
@@ -37,6 +41,8 @@ class JsonCodec:
         return self._request.headers.get("x-amz-target", "").removeprefix("AmazonSQS.")
 
     def decode(self, shape: type[AnyShape]) -> AnyShape:
+        if excess := json_excess(self._request.body, values_max=JSON_VALUES_MAX, depth_max=JSON_DEPTH_MAX):
+            raise SqsError("SerializationException", f"The body has {excess}.")
         return _validated(lambda: msgspec.json.decode(self._request.body or b"{}", type=shape))
 
     def success(self, action: str, result: Result | None) -> Response:
@@ -91,5 +97,5 @@ def _validated[AnyShape: Shape](decode: Callable[[], AnyShape]) -> AnyShape:
         if field := _MISSING_FIELD.match(str(error)):
             raise missing(field[1]) from None
         raise SqsError("InvalidParameterValue", abbreviated(str(error))) from None
-    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+    except (msgspec.DecodeError, UnicodeError) as error:
         raise SqsError("SerializationException", f"The body is not valid JSON: {abbreviated(str(error))}") from None

@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from starlette.responses import Response
 
 from logcluster.apps.console.fields import Fields, InvalidInput
 from logcluster.apps.routing.rabbitmq_items import Item
 from logcluster.core.catalog.policies import DEFAULT_QUEUE_TYPE
+from logcluster.model.json_limits import json_excess
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST
 
 if TYPE_CHECKING:
@@ -22,6 +23,9 @@ if TYPE_CHECKING:
 
 Row: TypeAlias = dict[str, Any]
 """An object with RabbitMQ's field names."""
+VALUES_MAX: Final = 100_000
+"""Of a body; more than the headers of a message can have."""
+DEPTH_MAX: Final = 100
 
 
 class Refusal(InvalidInput):
@@ -67,11 +71,17 @@ class Call:
     is_partial: bool = False
     """Whether ACLs hid a part of what the handler has read."""
 
-    def body(self, *required: str) -> Item:
+    def measured(self, values_max: int) -> bytes:
+        """The body, if it is safe to parse."""
+        if excess := json_excess(self.data, values_max=values_max, depth_max=DEPTH_MAX):
+            raise InvalidInput(f"the request has {excess}")
+        return self.data
+
+    def body(self, *required: str, values_max: int = VALUES_MAX) -> Item:
         """Parse the body. An empty one is an empty object."""
         try:
-            values = json.loads(self.data or b"{}")
-        except ValueError, RecursionError:
+            values = json.loads(self.measured(values_max) or b"{}")
+        except ValueError:
             values = None
         if not isinstance(values, dict):
             raise InvalidInput("not_json")

@@ -18,6 +18,8 @@ from logcluster.apps.routing.requests import change_policies, declare, in_order,
 from logcluster.model.routing.entries import Policy
 
 PROBLEMS_SHOWN_MAX: Final = 20
+VALUES_MAX: Final = 1_000_000
+"""An export needs more than twelve bytes for a value, so the size of a request is the lower limit for real files."""
 _HOST_LISTS: Final = ("exchanges", "queues", "bindings", "policies", "parameters")
 _SKIPPED: Final = frozenset(
     {"user", "permission", "topic permission", "global parameter", "settings", "default queue type", "key"}
@@ -56,11 +58,12 @@ async def export(call: Call, vhost: str | None = None) -> Response:
 @routes.post("/definitions")
 @routes.post("/definitions/{vhost}")
 async def import_definitions(call: Call, vhost: str | None = None) -> Response:
-    data = call.data
-    if vhost is not None:
+    if vhost is None:
+        data = call.measured(VALUES_MAX)
+    else:
         metadata = metadata_of(await call.definitions(vhost), vhost)[vhost]
         hosts = [{"name": vhost, "metadata": metadata}] if metadata["default_queue_type"] == "quorum" else []
-        data = json.dumps({**_without_hosts(call.body().values), "vhosts": hosts}).encode()
+        data = json.dumps({**_without_hosts(call.body(values_max=VALUES_MAX).values), "vhosts": hosts}).encode()
     file = read_definitions(data, virtual_host=vhost, policies=None)
     file.problems += [f"{one.kind} {one.name}: {one.reason}" for one in file.omissions if one.kind not in _SKIPPED]
     missing, _ = await plan_import(call.admin, file)

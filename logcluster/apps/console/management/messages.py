@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import math
+import string
 from collections.abc import Mapping
 from datetime import datetime
 from decimal import Decimal
@@ -37,7 +38,9 @@ async def publish(call: Call, vhost: str, name: str = "") -> Response:
     if encoding not in ("string", "base64"):
         raise InvalidInput("payload_encoding must be string or base64")
     try:
-        payload = text.encode() if encoding == "string" else base64.b64decode("".join(text.split()), validate=True)
+        payload = text.encode()
+        if encoding == "base64":
+            payload = base64.b64decode(payload.translate(None, string.whitespace.encode()), validate=True)
     except ValueError:
         raise InvalidInput(f"the payload is not valid as {encoding}") from None
     # RabbitMQ ignores unknown properties, and writes an empty table as an empty list.
