@@ -6,7 +6,7 @@ from enum import IntEnum
 from typing import Final
 
 from logcluster.api.amqp import methods
-from logcluster.core.amqp.tables import SHORT_STRING_BYTES_MAX, MalformedData
+from logcluster.core.amqp.tables import SHORT_STRING_BYTES_MAX, MalformedData, TooManyValues
 from logcluster.model import errors
 
 
@@ -97,6 +97,8 @@ def amqp_error(error: Exception) -> AmqpError | None:
     """Return what the client is told, or None if the error is a bug."""
     if isinstance(error, AmqpError):
         return error
+    if isinstance(error, TooManyValues):
+        return precondition_failed(str(error))
     if isinstance(error, MalformedData):
         return AmqpError(ReplyCode.FRAME_ERROR, str(error))
     if isinstance(error, errors.LogClusterError):

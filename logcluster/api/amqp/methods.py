@@ -14,6 +14,7 @@ from pamqp.commands import INDEX_MAPPING, Basic, Channel, Confirm, Connection, E
 
 from logcluster.core.amqp.frames import METHOD, frame
 from logcluster.core.amqp.tables import MalformedData, decode_table, encode_table, short_string
+from logcluster.core.catalog.validation import ARGUMENTS_VALUES_MAX
 
 __all__ = ["Basic", "Channel", "Confirm", "Connection", "Exchange", "Method", "Queue", "Tx"]
 
@@ -66,7 +67,7 @@ def decode(payload: bytes) -> Any:
 
 def _decode_field(payload: bytes, position: int, field_type: str) -> tuple[object, int]:
     if field_type == "table":
-        return decode_table(payload, position)
+        return decode_table(payload, position, ARGUMENTS_VALUES_MAX)
     start = position + _SIZES.get(field_type, 1 if field_type == "shortstr" else 4)
     number = int.from_bytes(payload[position:start])
     if field_type in _SIZES:

@@ -10,7 +10,15 @@ from typing import Final, NamedTuple
 from logcluster.core.amqp import properties as fields
 from logcluster.core.amqp.messages import BCC_HEADER, HISTORY_HEADERS, copy_keys, record_headers, to_delivery
 from logcluster.core.amqp.properties import Properties, join_properties, split_properties, string_of
-from logcluster.core.amqp.tables import MalformedData, decode_value, encode_value, join_fields, raw_fields
+from logcluster.core.amqp.tables import (
+    VALUES_MAX,
+    MalformedData,
+    decode_value,
+    encode_value,
+    join_fields,
+    raw_fields,
+    skip_table,
+)
 from logcluster.model.errors import PreconditionFailed
 from logcluster.model.routing.entries import FieldValue, NamedQueue, Table
 from logcluster.model.routing.messages import DeadLetterReason, Message
@@ -126,8 +134,10 @@ def keys_in(encoded: bytes | None) -> list[str]:
     """The routing keys of a `CC` or `BCC` header. A record from another protocol may have any value there."""
     if not encoded:
         return []
+    table = join_fields({b"CC": encoded})
     try:
-        return copy_keys(raw_fields(join_fields({b"CC": encoded})), b"CC")  # `raw_fields` validates it
+        skip_table(table, 0, VALUES_MAX)
+        return copy_keys(raw_fields(table), b"CC")
     except PreconditionFailed, MalformedData:
         return []
 

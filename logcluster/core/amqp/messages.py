@@ -12,6 +12,7 @@ from logcluster.core.amqp import properties as fields
 from logcluster.core.amqp.properties import Properties, join_properties, split_properties, string_of
 from logcluster.core.amqp.tables import (
     SHORT_STRING_BYTES_MAX,
+    VALUES_MAX,
     MalformedData,
     decode_value,
     encode_value,
@@ -71,7 +72,7 @@ class Publication:
     __slots__ = ("_properties", "message", "reply_to", "routing_keys", "user_id")
 
     def __init__(self, exchange: str, routing_key: str, properties: bytes, body: bytes, now_ms: int) -> None:
-        self._properties = found = split_properties(properties)
+        self._properties = found = split_properties(properties, VALUES_MAX)
         self.routing_keys = [routing_key]
         self.user_id = found[fields.USER_ID][1:].decode(errors="replace") if fields.USER_ID in found else None
         self.reply_to = found[fields.REPLY_TO][1:].decode(errors="replace") if fields.REPLY_TO in found else None
@@ -184,7 +185,7 @@ def to_delivery(message: Message, queue_name: str) -> Content:
     # Any producer can write these headers, and a consumer that cannot decode a message would fail on it forever.
     if properties is not None and len(key) <= SHORT_STRING_BYTES_MAX and len(exchange) <= SHORT_STRING_BYTES_MAX:
         try:
-            found = split_properties(properties)
+            found = split_properties(properties, VALUES_MAX)
             if has_added:
                 properties = _with_added(found, message)
             return tuple.__new__(Content, (exchange.decode(), key.decode(), properties, body))

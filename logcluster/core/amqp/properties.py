@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final, TypeAlias
 
-from logcluster.core.amqp.tables import MalformedData, decode_table, join_fields, raw_fields, skip_table
+from logcluster.core.amqp.tables import UNLIMITED, MalformedData, decode_table, join_fields, raw_fields, skip_table
 from logcluster.model.routing.entries import FieldValue
 
 # Each property is identified by its flag.
@@ -39,8 +39,11 @@ def _layout(flags: int) -> tuple[tuple[int, int], ...]:
     return tuple((1 << bit, _FIXED_SIZES.get(1 << bit, 0)) for bit in range(15, 1, -1) if flags >> bit & 1)
 
 
-def split_properties(data: bytes) -> Properties:
+def split_properties(data: bytes, values_max: int = UNLIMITED) -> Properties:
     """Validate and split encoded properties.
+
+    Args:
+        values_max: for the headers. Properties that a broker has extended need no limit.
 
     Raises:
         MalformedData: a consumer could not decode them.
@@ -49,7 +52,7 @@ def split_properties(data: bytes) -> Properties:
     position = 2
     try:
         for flag, size in _layout(data[0] << 8 | data[1]):
-            end = skip_table(data, position) if flag == HEADERS else position + (size or 1 + data[position])
+            end = skip_table(data, position, values_max) if flag == HEADERS else position + (size or 1 + data[position])
             found[flag] = data[position:end]
             position = end
     except IndexError:

@@ -7,6 +7,7 @@ keep every other field byte for byte.
 from __future__ import annotations
 
 import struct
+import sys
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -16,6 +17,9 @@ from logcluster.model.routing.entries import FieldValue, Table
 
 DEPTH_MAX: Final = 32
 """How deeply tables and arrays may be nested."""
+VALUES_MAX: Final = 65_536
+"""In the headers of a message, at all levels. A frame can hold more only if they are nulls."""
+UNLIMITED: Final = sys.maxsize
 SHORT_STRING_BYTES_MAX: Final = 255
 
 _LENGTH: Final = struct.Struct(">I")
@@ -26,6 +30,8 @@ _NUMBERS: Final = {
 }
 _FIXED_SIZES: Final = {tag: number.size for tag, number in _NUMBERS.items()} | {ord("D"): 5, ord("T"): 8, ord("V"): 0}
 _STRING, _BYTES, _ARRAY, _TABLE, _DECIMAL_TAG, _TIME = b"SxAFDT"
+_DECIMAL_EXPONENTS: Final = range(-255, 10)
+"""The scale has one byte, and the digits four."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -33,51 +39,63 @@ class MalformedData(ValueError):
     """The bytes do not follow the AMQP format."""
 
 
-def skip_table(data: bytes, position: int, depth: int = 0) -> int:
+class TooManyValues(MalformedData):
+    """A table is well-formed as far as it was read, but has more values than its reader accepts."""
+
+
+def skip_table(data: bytes, position: int, values_max: int = UNLIMITED) -> int:
     """Validate the table at `position` without decoding it, and return its end.
 
     Raises:
-        MalformedData: the table is truncated, too deep, or has an unknown field type.
+        MalformedData: the table is truncated, too deep or too large, or has an unknown field type.
     """
-    position, end = _sized(data, position, depth)
-    while position < end:
-        position = _skip_value(data, position + 1 + data[position], end, depth)
-    return end
+    return _skip_value(data, _TABLE, position, len(data), values_max)
 
 
-def _sized(data: bytes, position: int, depth: int) -> tuple[int, int]:
-    """Return the start and end of the contents of a table or array."""
-    if depth >= DEPTH_MAX:
-        raise MalformedData(f"tables and arrays are nested more than {DEPTH_MAX} levels deep")
+def _sized(data: bytes, position: int) -> tuple[int, int]:
+    """Return the start and end of the contents of a string, table or array."""
     end = position + 4 + int.from_bytes(data[position : position + 4])
     if end > len(data):
         raise MalformedData("a table or array is longer than its frame")
     return position + 4, end
 
 
-def _skip_value(data: bytes, position: int, limit: int, depth: int) -> int:
-    if position >= limit:
-        raise MalformedData("a field has no value")
-    tag = data[position]
-    position += 1
-    if tag in (_STRING, _BYTES):
-        end = position + 4 + int.from_bytes(data[position : position + 4])
-    elif (size := _FIXED_SIZES.get(tag)) is not None:
-        end = position + size
-    elif tag == _TABLE:
-        end = skip_table(data, position, depth + 1)
-    elif tag == _ARRAY:
-        position, end = _sized(data, position, depth + 1)
-        while position < end:
-            position = _skip_value(data, position, end, depth + 1)
-    else:
-        raise MalformedData(f"unknown field type 0x{tag:02x}")
-    if end > limit:
-        raise MalformedData("a field is longer than its table or array")
-    return end
+def _skip_value(data: bytes, tag: int, position: int, limit: int, values_max: int) -> int:
+    """Return the end of the value whose tag precedes `position`."""
+    enclosing: list[tuple[int, bool]] = []
+    is_in_table = False
+    values_left = values_max
+    while values_left >= 0:
+        values_left -= 1
+        if tag in (_STRING, _BYTES):
+            position = end = position + 4 + int.from_bytes(data[position : position + 4])
+        elif (size := _FIXED_SIZES.get(tag)) is not None:
+            position = end = position + size
+        elif tag not in (_TABLE, _ARRAY):
+            raise MalformedData(f"unknown field type 0x{tag:02x}")
+        elif len(enclosing) == DEPTH_MAX:
+            raise MalformedData(f"tables and arrays are nested more than {DEPTH_MAX} levels deep")
+        else:
+            position, end = _sized(data, position)
+        if end > limit:
+            raise MalformedData("a field is longer than its table or array")
+        if position < end:
+            enclosing.append((limit, is_in_table))
+            limit, is_in_table = end, tag == _TABLE
+        while position == limit and enclosing:
+            limit, is_in_table = enclosing.pop()
+        if not enclosing:
+            return position
+        if is_in_table:
+            position += 1 + data[position]
+        if position >= limit:
+            raise MalformedData("a field has no value")
+        tag = data[position]
+        position += 1
+    raise TooManyValues(f"a table has more than {values_max:,} values")
 
 
-def decode_table(data: bytes, position: int = 0) -> tuple[dict[str, FieldValue], int]:
+def decode_table(data: bytes, position: int = 0, values_max: int = UNLIMITED) -> tuple[dict[str, FieldValue], int]:
     """Return the table at `position`, and its end.
 
     A string that is not UTF-8 becomes `bytes`, and a timestamp beyond the year 9999 becomes an `int`.
@@ -85,12 +103,12 @@ def decode_table(data: bytes, position: int = 0) -> tuple[dict[str, FieldValue],
     Raises:
         MalformedData: as `skip_table`.
     """
-    skip_table(data, position)
+    skip_table(data, position, values_max)
     return _decode_table(data, position)
 
 
 def _decode_table(data: bytes, position: int) -> tuple[dict[str, FieldValue], int]:
-    position, end = _sized(data, position, 0)
+    position, end = _sized(data, position)
     table: dict[str, FieldValue] = {}
     while position < end:
         name_end = position + 1 + data[position]
@@ -110,12 +128,12 @@ def _decode_value(data: bytes, position: int) -> tuple[FieldValue, int]:
     if (number := _NUMBERS.get(tag)) is not None:
         return number.unpack_from(data, position)[0], position + number.size
     if tag in (_STRING, _BYTES):
-        start, end = _sized(data, position, 0)
+        start, end = _sized(data, position)
         return text_or_bytes(data[start:end]) if tag == _STRING else data[start:end], end
     if tag == _TABLE:
         return _decode_table(data, position)
     if tag == _ARRAY:
-        position, end = _sized(data, position, 0)
+        position, end = _sized(data, position)
         items: list[FieldValue] = []
         while position < end:
             item, position = _decode_value(data, position)
@@ -151,11 +169,13 @@ def raw_fields(table: bytes) -> dict[bytes, bytes]:
     Raises:
         MalformedData: as `skip_table`.
     """
-    position, end = _sized(table, 0, 0)
+    position, end = _sized(table, 0)
     fields: dict[bytes, bytes] = {}
     while position < end:
         name_end = position + 1 + table[position]
-        value_end = _skip_value(table, name_end, end, 0)
+        if name_end >= end:
+            raise MalformedData("a field has no value")
+        value_end = _skip_value(table, table[name_end], name_end + 1, end, UNLIMITED)
         fields[table[position + 1 : name_end]] = table[name_end:value_end]
         position = value_end
     return fields
@@ -203,7 +223,7 @@ def _encode_value(value: FieldValue) -> bytes:
             return b"x" + _with_length(value)
         case Decimal():
             exponent = value.as_tuple().exponent
-            if not isinstance(exponent, int):
+            if not isinstance(exponent, int) or exponent not in _DECIMAL_EXPONENTS:
                 raise MalformedData(f"{value} does not fit in an AMQP field")
             scale = max(0, -exponent)
             return b"D" + _DECIMAL.pack(scale, int(value.scaleb(scale)))

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from logcluster.core.amqp import properties as fields
 from logcluster.core.amqp.dead_letters import PATH_HEADER
 from logcluster.core.amqp.messages import BCC_HEADER, EXCHANGE_HEADER, PROPERTIES_HEADER
-from logcluster.core.amqp.tables import SHORT_STRING_BYTES_MAX, MalformedData
+from logcluster.core.amqp.tables import SHORT_STRING_BYTES_MAX, VALUES_MAX, MalformedData
 from logcluster.core.cloud.records import ID_HEADER, SENDER_HEADER
 from logcluster.core.mqtt.messages import CLIENT_ID_HEADER, check_record_size
 from logcluster.model.cloud.queues import TOPIC_PREFIX
@@ -88,9 +88,12 @@ def _for_amqp_queue(writer: Writer, topic: str, key: bytes | None, headers: Head
     has_route = PROPERTIES_HEADER in last and writer.may_write(sibling_resource_name(topic, target))
     keeps_copies = has_route and bool(exchange)  # the default exchange needs a permission for each key
     kept: HeaderList = []
-    for name, value in headers:
-        if name == PROPERTIES_HEADER and value:
-            kept.append((name, _properties(value, writer, keeps_copies=keeps_copies)))
+    # Readers take the last properties. Checking a thousand others would hold up the event loop.
+    properties_at = {name: index for index, (name, _) in enumerate(headers)}.get(PROPERTIES_HEADER)
+    for index, (name, value) in enumerate(headers):
+        if name == PROPERTIES_HEADER:
+            if index == properties_at:
+                kept.append((name, value and _properties(value, writer, keeps_copies=keeps_copies)))
         elif name != PATH_HEADER and (keeps_copies or name != BCC_HEADER) and (has_route or name != EXCHANGE_HEADER):
             kept.append((name, value))
     if PROPERTIES_HEADER in last and not has_route:
@@ -100,7 +103,7 @@ def _for_amqp_queue(writer: Writer, topic: str, key: bytes | None, headers: Head
 
 def _properties(encoded: bytes, writer: Writer, *, keeps_copies: bool) -> bytes:
     try:
-        found = fields.split_properties(encoded)
+        found = fields.split_properties(encoded, VALUES_MAX)
     except MalformedData:
         return encoded  # consumers get it as an ordinary header
     if fields.string_of(found, fields.USER_ID) != writer.name:

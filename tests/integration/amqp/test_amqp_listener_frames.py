@@ -93,8 +93,16 @@ def test_a_severe_error_closes_the_connection(client: AmqpSocket, data: bytes, c
         (encode(1, Basic.Ack, delivery_tag=5), "PRECONDITION_FAILED - unknown delivery tag 5"),
         (encode(1, Tx.Commit), "PRECONDITION_FAILED - channel is not transactional"),
         (PUBLISH + header(2**63) + frame(BODY, 1, b"x"), "PRECONDITION_FAILED - message size"),
+        (
+            encode(1, Queue.Declare, arguments={"a": [None] * 8_192}),
+            "PRECONDITION_FAILED - a table has more than 8,192",
+        ),
+        (
+            PUBLISH + content_frames(1, b"\x20\0" + encode_table({"a": [None] * 65_536}), b"", 2**17),
+            "PRECONDITION_FAILED - a table has more than 65,536 values",
+        ),
     ],
-    ids=range(5),
+    ids=range(7),
 )
 def test_a_channel_error_discards_what_follows_and_frees_the_number(client: AmqpSocket, data: bytes, text: str) -> None:
     client.socket.sendall(data + encode(1, Basic.Qos))

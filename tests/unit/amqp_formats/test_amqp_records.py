@@ -2,15 +2,17 @@
 
 import json
 from datetime import UTC, datetime
+from decimal import Decimal
 
 import pytest
 from pika import BasicProperties
+from support.allocations import allocating_less_than
 
-from logcluster.core.amqp.dead_letters import DEATHS_MAX, dead_letter
+from logcluster.core.amqp.dead_letters import DEATHS_MAX, dead_letter, keys_in
 from logcluster.core.amqp.messages import PROPERTIES_HEADER, Publication, for_consumer, to_delivery, with_delivery_count
 from logcluster.core.amqp.named_properties import decode_properties, encode_properties
-from logcluster.core.amqp.tables import MalformedData, join_fields
-from logcluster.model.errors import PreconditionFailed
+from logcluster.core.amqp.tables import VALUES_MAX, MalformedData, encode_value, join_fields
+from logcluster.model.errors import InvalidRequest, PreconditionFailed
 from logcluster.model.header_names import PRIORITY_HEADER
 from logcluster.model.routing.entries import NamedQueue, QueueOptions
 from logcluster.model.routing.messages import Message
@@ -192,3 +194,32 @@ def test_a_delivery_fits_in_a_frame(size, expected):
     assert (
         json.loads(content.body)["value"].encode() if "logcluster.encoding" in expected else content.body
     ) == b"body"
+
+
+def nulls(count):
+    return b"A" + count.to_bytes(4) + b"V" * count
+
+
+def test_the_headers_that_a_publisher_may_send_are_delivered_with_a_count():
+    encoded = b"\x20\0" + join_fields({b"a": nulls(VALUES_MAX - 1)})
+    message = Publication("", "q", encoded, b"", NOW_MS).message
+    assert to_delivery(message, "q").properties == encoded
+    assert b"x-delivery-count" in for_consumer(message, "q", earlier_count=1).properties
+
+
+def test_a_record_whose_properties_have_too_many_values_is_of_another_protocol():
+    encoded = b"\x20\0" + join_fields({b"a": nulls(VALUES_MAX)})
+    assert received(Message(b"", b"", [(PROPERTIES_HEADER, encoded)])).headers.keys() >= {PROPERTIES_HEADER}
+
+
+def test_a_vast_list_of_copies_is_not_decoded():
+    assert keys_in(encode_value(["a"])) == ["a"]
+    encoded = nulls(1_000_000)
+    with allocating_less_than(4 * len(encoded)):
+        assert keys_in(encoded) == []
+
+
+@pytest.mark.parametrize("text", ["1e10", "1e999999", "1e99999999", "1e-99999999"])
+def test_a_decimal_that_cannot_fit_is_not_expanded(text):
+    with allocating_less_than(100_000), pytest.raises(InvalidRequest, match="does not fit"):
+        encode_properties({"headers": {"a": Decimal(text)}})
