@@ -22,6 +22,7 @@ from logcluster.cli.output import done
 if TYPE_CHECKING:
     from starlette.types import ASGIApp
 
+HEAD_BYTES_MAX: Final = 64 * 1024
 CONNECTIONS_MAX: Final = 1_000
 _LOGGING: Final = {
     "version": 1,
@@ -123,6 +124,8 @@ def serve(
     config = uvicorn.Config(
         app,
         loop="asyncio",
+        http="h11",  # httptools would collect a request line or header of any size
+        h11_max_incomplete_event_size=HEAD_BYTES_MAX,
         ws="none",
         lifespan="on",
         log_config=_LOGGING,

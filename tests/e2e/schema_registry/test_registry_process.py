@@ -2,9 +2,11 @@
 
 import re
 import shlex
+import socket
 import subprocess
 import sys
 import time
+from contextlib import suppress
 
 import pytest
 from support.schema_registry import running_registry
@@ -88,3 +90,18 @@ def check_callers(registry, admin, pay):
     eventually(lambda: registry.request("GET", "/subjects", auth=ANN), 401)
     eventually(lambda: registry.request("GET", "/subjects", auth=ANN), 429)
     assert registry.request("GET", "/subjects", auth=ROOT).status_code == 200
+
+
+def test_headers_without_end_are_refused():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as silent_broker,
+        running_registry(f"127.0.0.1:{silent_broker.getsockname()[1]}") as registry,
+    ):
+        port, sent_mib = int(registry.url.rpartition(":")[2].strip("/")), 0
+        with socket.create_connection(("127.0.0.1", port), timeout=60) as client, suppress(ConnectionError):
+            client.sendall(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nX: ")
+            while sent_mib < 64:
+                client.sendall(b"a" * 2**20)
+                sent_mib += 1
+        assert sent_mib < 64
+        assert registry.request("GET", "/healthz").status_code == 200
