@@ -228,3 +228,8 @@ def test_mns_parameters_are_read_in_any_case_and_within_their_ranges() -> None:
 def test_a_broker_error_has_its_mns_code(error: broker_errors.LogClusterError, code: str, status: int) -> None:
     converted = errors.from_broker(error)
     assert (converted.code, converted.status) == (code, status)
+
+
+def test_a_long_text_is_refused_before_the_end_of_its_document() -> None:
+    with pytest.raises(MnsError, match="characters of text"):
+        documents.parse(b"<Message>" + b"\n" * (documents.TEXT_LENGTH_MAX + 1), "Message")

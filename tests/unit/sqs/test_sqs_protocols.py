@@ -165,6 +165,7 @@ def test_any_text_stays_text_in_xml(text: str) -> None:
         (b"Action=SendMessage&MessageBody=a&MessageAttribute.1.Value=b", "MissingParameter"),
         pytest.param(b"Action=SendMessage&MessageBody" + b".a" * 10_000, "InvalidParameterValue", id="deep"),
         pytest.param(b"Action=ListQueues" + b"&" * 1_001, "InvalidQueryParameter", id="many"),
+        pytest.param(b"Action=ListQueues&Other=" + b"\\" * 2**21 + b"%41", "InvalidParameterValue", id="long"),
         (b"Action=DeleteMessageBatch&Entries=", "AWS.SimpleQueueService.EmptyBatchRequest"),
     ],
 )

@@ -11,6 +11,8 @@ from logcluster.model.limits import KIB, MIB
 
 SIZE_BYTES_MAX: Final = 6 * MIB
 """Escaping can make the largest message five times as long."""
+TEXT_LENGTH_MAX: Final = 2 * MIB
+"""Twice the largest batch, which leaves room for indentation."""
 DEPTH_MAX: Final = 8
 ELEMENTS_MAX: Final = 4_096
 """Enough for a full batch in which each message has all its properties."""
@@ -72,7 +74,7 @@ class _Builder:
         self.top = Element("")
         self.has_advanced = False
         self._open = [self.top]
-        self._count = 0
+        self._count = self._text_length = 0
 
     def start(self, name: str, _attributes: object) -> None:
         self._count += 1
@@ -88,6 +90,9 @@ class _Builder:
         self.has_advanced = True
 
     def text(self, piece: str) -> None:
+        self._text_length += len(piece)
+        if self._text_length > TEXT_LENGTH_MAX:
+            raise MnsError("InvalidArgument", f"The XML has more than {TEXT_LENGTH_MAX} characters of text.")
         self._open[-1].pieces.append(piece)
         self.has_advanced = True
 

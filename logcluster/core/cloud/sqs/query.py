@@ -8,11 +8,14 @@ from typing import Any, Final, TypeAlias
 from logcluster.core.cloud import xml
 from logcluster.core.cloud.sqs.errors import SqsError, missing
 from logcluster.model.abbreviation import abbreviated
+from logcluster.model.limits import MIB
 
 NAMESPACE: Final = "http://queue.amazonaws.com/doc/2012-11-05/"
 PARAMETERS_MAX: Final = 1_000
 """A batch of ten messages with all their attributes has fewer than 400."""
 NAME_PARTS_MAX: Final = 8
+DECODED_BYTES_MAX: Final = 2 * MIB
+"""The largest batch, in Base64, with the names of its parameters."""
 
 _Tree: TypeAlias = "dict[str, str | _Tree]"
 
@@ -45,6 +48,11 @@ def parse_form(*forms: bytes) -> dict[str, Any]:
     """Return the members that URL-encoded forms give. All values are text."""
     if sum(form.count(b"&") for form in forms) > PARAMETERS_MAX:
         raise SqsError("InvalidQueryParameter", f"The request has more than {PARAMETERS_MAX} parameters.")
+    size_bytes, escape_count = sum(map(len, forms)), sum(form.count(b"%") for form in forms)
+    if 3 * escape_count > size_bytes:
+        raise _not_encoded()
+    if size_bytes - 2 * escape_count > DECODED_BYTES_MAX:
+        raise SqsError("InvalidParameterValue", f"The parameters have more than {DECODED_BYTES_MAX} bytes.")
     root: _Tree = {}
     for parameter in filter(None, b"&".join(forms).split(b"&")):
         name, _, value = parameter.partition(b"=")
@@ -76,7 +84,11 @@ def _unquoted(data: bytes) -> str:
             data = data.replace(b"\\", b"\\\\").replace(b"%", b"\\x").decode("unicode_escape").encode("latin-1")
         return data.decode()
     except UnicodeError:
-        raise SqsError("InvalidQueryParameter", "A parameter is not URL-encoded UTF-8.") from None
+        raise _not_encoded() from None
+
+
+def _not_encoded() -> SqsError:
+    return SqsError("InvalidQueryParameter", "A parameter is not URL-encoded UTF-8.")
 
 
 def _insert(root: _Tree, name: str, value: str) -> None:
