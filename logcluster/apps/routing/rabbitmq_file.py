@@ -38,6 +38,8 @@ _DESCRIPTIVE_KEYS: Final = frozenset(
     {"rabbit_version", "rabbitmq_version", "product_name", "product_version", "rabbitmq_definition_format"}
     | {"original_cluster_name", "original_vhost_name", "explanation", "description", "metadata"}
 )
+PROBLEMS_MAX: Final = 1_000
+"""A file with so many is not read further."""
 _EXPORT_HINT: Final = "create the file with `rabbitmqctl export_definitions FILE`"
 
 
@@ -158,6 +160,9 @@ class _Reader:
             self._file.problems.append(f"{key} must be a list")
             return
         for index, values in enumerate(items):
+            if len(self._file.problems) >= PROBLEMS_MAX:
+                self._file.problems.append(f"{key} was not read from item {index} on, because of the problems above")
+                return
             if isinstance(values, dict):
                 yield Item(f"{key}[{index}]", values)
             else:

@@ -255,3 +255,9 @@ def test_policies_of_every_kind_read_back():
     ]
     kept = Definitions(virtual_hosts=("/",), policies=(default_type_policy("/", "quorum"), *policies))
     assert list(read(export_document(kept), policies=None).entries.values()) == entries_of(kept)
+
+
+def test_a_file_full_of_mistakes_is_not_read_to_its_end():
+    file = read_definitions(json.dumps({"queues": [{}] * 100_000}).encode(), virtual_host="/", policies=None)
+    assert len(file.problems) == 1_001
+    assert "not read from item 1000 on" in file.problems[-1]
