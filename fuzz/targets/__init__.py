@@ -12,6 +12,7 @@ from fuzz.targets import (
     journal,
     kafka,
     lane,
+    measures,
     metadata,
     mns,
     mqtt,
@@ -37,6 +38,7 @@ TARGETS: Final[dict[str, Target]] = {
         metadata,
         replication,
         journal,
+        measures,
     )
     for target in module.TARGETS
 }
