@@ -36,11 +36,13 @@ _LONG_LISTS: Final = {
         ListReassignmentsRequest.topics DeleteRecordsRequest.partitions DescribeReplicasRequest.topics
         Assignment.topics TopicPartitions.partitions CommitOffsetsRequest.offsets
         FetchOffsetsRequest.topics DeleteOffsetsRequest.topics
-        SubscribeRequest.acknowledgements TransactRequest.acknowledgements
+        SubscribeRequest.acknowledgements
         OpenQueueSessionRequest.held SettleRecordsRequest.partitions PartitionSettlements.settlements
         KeepCutRequest.topics FindDeletedTopicsRequest.topic_ids DescribeUsersRequest.names
         DeleteRetainedMessagesRequest.topics PreparedRecords.batches
     """,
+    # Above the limits of `Transact`, which reports those in its response.
+    150_000: "TransactRequest.outputs TopicRecords.records TransactRequest.acknowledgements",
     # Numbers for each of those, and what a backup or a worker cannot divide among requests.
     max(PARTITIONS_PER_CLUSTER_MAX, ROLES_PER_USER_MAX * METADATA_BATCH_RECORDS_MAX): """
         ReplicaAssignment.broker_ids Reassignment.target Settlement.offsets HeldRecords.ranges

@@ -197,10 +197,10 @@ def test_every_list_and_every_text_of_every_request_has_its_limit() -> None:
 
 def test_a_limit_covers_all_lists_of_its_field() -> None:
     def request(count: int) -> bytes:
-        return messaging_pb2.TransactRequest(outputs=[{"records": [{}] * 100}] * count).SerializeToString()
+        return messaging_pb2.TransactRequest(outputs=[{"records": [{}] * 1_500}] * count).SerializeToString()
 
     run_all(measure(messaging_pb2.TransactRequest.DESCRIPTOR, request(100)))
-    with pytest.raises(InvalidRequest, match=r"more than 10,000 entries in TopicRecords\.records"):
+    with pytest.raises(InvalidRequest, match=r"more than 150,000 entries in TopicRecords\.records"):
         run_all(measure(messaging_pb2.TransactRequest.DESCRIPTOR, request(101)))
 
 
