@@ -41,6 +41,11 @@ _LONG_LISTS: Final = {
         KeepCutRequest.topics FindDeletedTopicsRequest.topic_ids DescribeUsersRequest.names
         DeleteRetainedMessagesRequest.topics PreparedRecords.batches
     """,
+    # Their handlers count them first. With a lower limit, ordinary small requests would have to be measured.
+    4 * LIST_ENTRIES_MAX: """
+        SendRequest.records SendBatchesRequest.batches SettleRequest.actions TransactRequest.receipts
+        AppendOnceRequest.records
+    """,
     # Above the limits of `Transact`, which reports those in its response.
     150_000: "TransactRequest.outputs TopicRecords.records TransactRequest.acknowledgements",
     # Numbers for each of those, and what a backup or a worker cannot divide among requests.

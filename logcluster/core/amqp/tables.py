@@ -7,10 +7,10 @@ keep every other field byte for byte.
 from __future__ import annotations
 
 import struct
-import sys
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from itertools import repeat
 from typing import Final
 
 from logcluster.model.routing.entries import FieldValue, Table
@@ -19,7 +19,7 @@ DEPTH_MAX: Final = 32
 """How deeply tables and arrays may be nested."""
 VALUES_MAX: Final = 65_536
 """In the headers of a message, at all levels. A frame can hold more only if they are nulls."""
-UNLIMITED: Final = sys.maxsize
+UNLIMITED: Final = 2**31
 SHORT_STRING_BYTES_MAX: Final = 255
 
 _LENGTH: Final = struct.Struct(">I")
@@ -30,6 +30,7 @@ _NUMBERS: Final = {
 }
 _FIXED_SIZES: Final = {tag: number.size for tag, number in _NUMBERS.items()} | {ord("D"): 5, ord("T"): 8, ord("V"): 0}
 _STRING, _BYTES, _ARRAY, _TABLE, _DECIMAL_TAG, _TIME = b"SxAFDT"
+_SIZED_TAGS: Final = frozenset({_STRING, _BYTES})
 _DECIMAL_EXPONENTS: Final = range(-255, 10)
 """The scale has one byte, and the digits four."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -64,31 +65,26 @@ def _skip_value(data: bytes, tag: int, position: int, limit: int, values_max: in
     """Return the end of the value whose tag precedes `position`."""
     enclosing: list[tuple[int, bool]] = []
     is_in_table = False
-    values_left = values_max
-    while values_left >= 0:
-        values_left -= 1
-        if tag in (_STRING, _BYTES):
-            position = end = position + 4 + int.from_bytes(data[position : position + 4])
-        elif (size := _FIXED_SIZES.get(tag)) is not None:
-            position = end = position + size
+    for _ in repeat(None, values_max + 1):
+        if tag in _SIZED_TAGS:
+            position += 4 + int.from_bytes(data[position : position + 4])
+        elif tag in _FIXED_SIZES:
+            position += _FIXED_SIZES[tag]
         elif tag not in (_TABLE, _ARRAY):
             raise MalformedData(f"unknown field type 0x{tag:02x}")
         elif len(enclosing) == DEPTH_MAX:
             raise MalformedData(f"tables and arrays are nested more than {DEPTH_MAX} levels deep")
         else:
-            position, end = _sized(data, position)
-        if end > limit:
-            raise MalformedData("a field is longer than its table or array")
-        if position < end:
             enclosing.append((limit, is_in_table))
-            limit, is_in_table = end, tag == _TABLE
-        while position == limit and enclosing:
+            position, limit = _sized(data, position)
+            is_in_table = tag == _TABLE
+        while position >= limit or not enclosing:
+            if position > limit:
+                raise MalformedData("a field is longer than its table or array")
+            if not enclosing:
+                return position
             limit, is_in_table = enclosing.pop()
-        if not enclosing:
-            return position
-        if is_in_table:
-            position += 1 + data[position]
-        if position >= limit:
+        if is_in_table and (position := position + 1 + data[position]) >= limit:
             raise MalformedData("a field has no value")
         tag = data[position]
         position += 1
