@@ -169,10 +169,11 @@ def unknown_key(keys: Mapping[str, ConfigKey], owner: str, name: str) -> Invalid
         return InvalidConfig(f"the group setting {name!r} was removed", hint=REMOVED_GROUP_KEYS[name], key=name)
     command = "queue policy show GROUP" if owner == "group" else "topic describe TOPIC"
     hint = f"`logcluster {command}` lists the settings"
-    is_misspelled = bool(get_close_matches(name, keys, n=1, cutoff=0.9))
+    start = name[:200]  # comparing a long name is slow
+    is_misspelled = bool(get_close_matches(start, keys, n=1, cutoff=0.9))
     if name.startswith("queue.") and not is_misspelled:
         hint += f". Some queue settings belong to the {'topic' if owner == 'group' else 'group'} instead"
-    if close := get_close_matches(name, keys, n=1):
+    if close := get_close_matches(start, keys, n=1):
         hint = f"did you mean {close[0]}? {hint}"
     return InvalidConfig(f"unknown {owner} setting {name!r}", hint=hint, key=name)
 
