@@ -9,10 +9,10 @@ constructor's arguments, so another process could run them if the key map became
 Adjacent segments are replaced by one as follows:
 
     1. write and sync the new segment under a temporary name      after a crash, the old segments remain
-    2. delete the old index if it would also match the new file   the index is rebuilt
+    2. set the old index aside if it would match the new file     the index is rebuilt
     3. if several segments are merged, list them in a note        `recovery` completes a noted merge
     4. rename the new file to the first old segment               a reader sees either file in full
-    5. once that is durable, delete the other segments, then the note
+    5. once that is durable, put the index in place if step 2 applied; delete the other segments, then the note
 
 Nothing is deleted before its replacement is durable. Offsets never change, and the new segment starts and ends where
 the old ones did. Only data below the recovery point is compacted.
@@ -382,7 +382,7 @@ class CompactionPass:
             count_max = len(old) + STALE_SNAPSHOTS_MAX
             self._snapshots.remove_between(old[0].base_offset, old[-1].next_offset, count_max=count_max)
         except _Abandoned, CorruptLog, OSError:
-            self._files.discard(new, temporary)
+            self._files.discard(old, new, temporary)
             raise
         finally:
             file.close()
@@ -392,8 +392,9 @@ class CompactionPass:
         self.progress.after_bytes += new.size_bytes
         yield Turn.FILES
         self._files.sync_swap()
+        yield Turn.OWNER
+        self._files.place_index(new)
         if len(old) > 1:
-            yield Turn.OWNER
             self._files.drop_merged()
             yield Turn.FILES
             self._files.end_merge()

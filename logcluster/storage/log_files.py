@@ -10,6 +10,7 @@ import contextlib
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Final
 
 from logcluster.model.errors import LogClusterError
 from logcluster.model.invariants import invariant
@@ -34,6 +35,8 @@ from logcluster.storage.offset_markers import GAPS, START, move_marker
 from logcluster.storage.recovery import RecoveredLog
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import SegmentSet
+
+_REPLACED_SUFFIX: Final = ".replaced" + TEMPORARY_SUFFIX
 
 
 class LogFiles:
@@ -67,6 +70,7 @@ class LogFiles:
         "_metadata",
         "_trash",
         "_unindexed",
+        "_unplaced",
         "_unsynced",
         "cut_count",
         "has_new_names",
@@ -106,6 +110,8 @@ class LogFiles:
         """Being made, or made, and not taken yet."""
         self._merged: tuple[Segment, ...] = ()
         """Segments whose batches a newer one holds, and whose files are still there."""
+        self._unplaced: tuple[int, int] | None = None
+        """The base offset and the size of a segment whose index waits under another name for the outcome of a swap."""
 
     # -- write ------------------------------------------------------------------------------------------------------
 
@@ -338,6 +344,8 @@ class LogFiles:
             return ()
         segments = self.segments.segments[:-1]
         unsettled = {*self._unsynced, *(segment.base_offset for segment in self._unindexed)}
+        if (unplaced := self._unplaced) is not None:
+            unsettled.add(unplaced[0])
         for number, segment in enumerate(segments):
             if segment.base_offset in unsettled or self._is_in_flight(segment):
                 return segments[:number]
@@ -364,9 +372,10 @@ class LogFiles:
         temporary = segment.path + TEMPORARY_SUFFIX
         return segment, temporary, self._filesystem.open(temporary, create=True)
 
-    def discard(self, new: Segment, temporary: str) -> None:
-        """`new` is not needed after all; what cannot be removed now goes with the next start."""
+    def discard(self, old: Sequence[Segment], new: Segment, temporary: str) -> None:
+        """`new` does not replace `old` after all; what cannot be removed now goes with the next start."""
         with contextlib.suppress(OSError):
+            self._place_index(old[0], _REPLACED_SUFFIX)
             remove_merge_note(self._filesystem, self._directories[0])
             for path in (temporary, new.index_path + TEMPORARY_SUFFIX):
                 if self._filesystem.exists(path):
@@ -376,12 +385,13 @@ class LogFiles:
         """Make ready that `new`, which is synced, takes the place of `old`; on any thread."""
         directory = self._directories[0]
         self._filesystem.set_modified_ms(temporary, old[-1].last_write_ms)
-        if new.size_bytes != old[0].size_bytes:
-            new.write_index(suffix=TEMPORARY_SUFFIX)
-        elif self._filesystem.exists(new.index_path):
-            # An index is recognised by the size of its segment: this one would be taken for the new one's.
-            self._filesystem.remove(new.index_path)
-            self._filesystem.sync_dir(directory)
+        new.write_index(suffix=TEMPORARY_SUFFIX)
+        if new.size_bytes == old[0].size_bytes:
+            # An index is recognised by the size of its segment, so neither may be in place until the swap is durable.
+            self._unplaced = new.base_offset, new.size_bytes
+            if self._filesystem.exists(new.index_path):
+                self._filesystem.rename(new.index_path, new.index_path + _REPLACED_SUFFIX)
+                self._filesystem.sync_dir(directory)
         if len(old) > 1:
             failpoint("storage.compaction.before_merge_note")
             write_merge_note(self._filesystem, directory, old, new)
@@ -399,9 +409,26 @@ class LogFiles:
                 self._filesystem.rename(new.index_path + TEMPORARY_SUFFIX, new.index_path)
 
     def sync_swap(self) -> None:
-        """Make the new name durable; on any thread. Only then `drop_merged` may follow."""
+        """Make the new name durable; on any thread. Only then `place_index` and `drop_merged` may follow."""
         self._filesystem.sync_dir(self._directories[0])
         failpoint("storage.compaction.after_sync_dir")
+
+    def place_index(self, new: Segment) -> None:
+        """Give `new` its index, if `swap` could not."""
+        self._place_index(new, TEMPORARY_SUFFIX)
+
+    def _place_index(self, segment: Segment, suffix: str) -> None:
+        if self._unplaced is None:
+            return
+        (_, size_bytes), self._unplaced = self._unplaced, None
+        # Since a truncation, it may have been written again.
+        is_closed = segment in self.segments.segments[:-1] and segment.size_bytes == size_bytes
+        for candidate in (_REPLACED_SUFFIX, TEMPORARY_SUFFIX):
+            if self._filesystem.exists(path := segment.index_path + candidate):
+                if candidate == suffix and is_closed:
+                    self._filesystem.rename(path, segment.index_path)
+                else:
+                    self._filesystem.remove(path)
 
     def drop_merged(self) -> None:
         """Rename the files whose batches another segment holds by now; `end_merge` is to follow."""

@@ -22,6 +22,7 @@ from logcluster.storage.checkpoints import BOOT_FILE, write_checked
 from logcluster.storage.compaction import CompactionPass, Turn
 from logcluster.storage.inspection.log_check import Checkpoints, check_log
 from logcluster.storage.log_read import read_segments
+from logcluster.storage.segment import Segment
 
 ALWAYS = CompactionPolicy(min_cleanable_dirty_ratio=0.0)
 
@@ -482,6 +483,40 @@ def test_a_cut_while_merged_segments_are_still_there_leaves_their_names_free(com
 
 def bases(compacted: Compacted) -> list[int]:
     return [segment.base_offset for segment in compacted.log._segments.segments]
+
+
+def settled_without_index(compacted: Compacted) -> list[Segment]:
+    """The segments whose index the scrub would report as damaged."""
+    storage = compacted.storage
+    return [
+        segment
+        for segment in compacted.log.files.settled_segments()
+        if Segment.load(storage.disk, storage.directory, segment.base_offset) is None
+    ]
+
+
+@pytest.mark.parametrize("keys", [3, 1_000])
+def test_every_settled_segment_has_an_index_after_each_turn(compacted: Compacted, keys: int) -> None:
+    compacted.fill(40, keys=keys)
+    compaction = compacted.begin()
+    assert compaction is not None
+    while compaction.next_turn is not Turn.ENDED:
+        compaction.take_turn()
+        assert settled_without_index(compacted) == []
+    assert len(compacted.log.files.settled_segments()) == compacted.log.segment_count - 1
+
+
+def test_a_segment_keeps_its_index_when_a_replacement_of_the_same_size_is_given_up(compacted: Compacted) -> None:
+    compacted.fill(40, keys=1_000)
+    compaction = compacted.begin()
+    assert compaction is not None
+    while compaction.next_turn is not Turn.OWNER:
+        compaction.take_turn()
+    compacted.append(b"uncommitted")
+    compacted.log.truncate_to(40)
+    assert not compaction.run().is_complete
+    assert settled_without_index(compacted) == []
+    assert compacted.log.files.settled_segments()
 
 
 @pytest.mark.parametrize("seed", range(8))
