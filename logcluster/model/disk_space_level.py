@@ -3,6 +3,12 @@
 from __future__ import annotations
 
 from enum import IntEnum
+from typing import Final
+
+from logcluster.model.errors import DiskFull, Overloaded
+
+RESERVE_LIMIT: Final = "data.reserve_bytes"
+"""As the fact `limit` of a retriable error, it has an administrative call fail at once and not at its timeout."""
 
 
 class DiskSpaceLevel(IntEnum):
@@ -15,3 +21,23 @@ class DiskSpaceLevel(IntEnum):
     """No more records of producers; replicas take what their leaders have."""
     NONE = 3
     """No more records of users' topics at all."""
+    CRITICAL = 4
+    """Clients add nothing to internal topics and the metadata; deletions, queries and expiries are still stored."""
+    EXHAUSTED = 5
+    """No more records of internal topics at all. The rest is for the quorum and for compaction."""
+
+    def for_topic(self, *, is_internal: bool) -> DiskSpaceLevel:
+        """The level, from `PLENTY` to `NONE`, as it applies to one topic. Internal topics reach each step later."""
+        if not is_internal:
+            return min(self, DiskSpaceLevel.NONE)
+        # ablation reserve-from-internal-topics: True
+        if self < DiskSpaceLevel.CRITICAL:
+            return DiskSpaceLevel.PLENTY
+        return DiskSpaceLevel.FULL if self is DiskSpaceLevel.CRITICAL else DiskSpaceLevel.NONE
+
+
+def change_refused(error: DiskFull) -> Overloaded:
+    """The error for a change of the metadata or the catalog. It is retriable, because compaction may soon make room."""
+    return Overloaded(
+        f"the cluster cannot store the change: {error.message}", hint=error.hint, limit=RESERVE_LIMIT, **error.facts
+    )

@@ -1,11 +1,12 @@
 """Tracks the free space of a log directory's disk, and decides which writes are still allowed.
 
-Client records are rejected before the disk is full, so that the quorum, coordinators, deletions and checkpoints can use
-the rest. Leaders stop one level earlier than followers, so that records accepted by a leader can still be committed.
+Each kind of write stops at its own line, so that the more important ones can use the rest: first user records, then the
+state that clients add to internal topics and the metadata, then internal topics altogether, and last compaction and the
+coordinators' store. Leaders stop one level earlier than followers, so that accepted records can still be committed.
 
 The append path is cheap: appended bytes are subtracted from the last measurement, and the disk is queried again only
 when the next level may have been reached. Other programs also write to the disk, so the owner calls `measure`
-periodically. Everything runs on the event loop.
+periodically. Everything but `spare_bytes` runs on the event loop.
 """
 
 from __future__ import annotations
@@ -22,6 +23,15 @@ from logcluster.storage.filesystem import Filesystem
 RESERVE_BYTES_MAX: Final = 1024 * MIB
 """What is kept free by default: an eighth of the disk, but no more than this."""
 _SHARE: Final = 8
+_COMPACTED_SEGMENT_BYTES_MIN: Final = MIB
+_LINE_EIGHTHS: Final = {
+    DiskSpaceLevel.SHORT: 16,
+    DiskSpaceLevel.FULL: 10,
+    DiskSpaceLevel.NONE: 8,
+    DiskSpaceLevel.CRITICAL: 4,
+    DiskSpaceLevel.EXHAUSTED: 2,
+}
+"""A level begins below so many eighths of the reserve."""
 
 
 class DiskSpace:
@@ -60,7 +70,8 @@ class DiskSpace:
     def measure(self, size_bytes: int = 0) -> DiskSpaceLevel:
         """Ask the disk what there is room for once `size_bytes` more are written.
 
-        A step is left again only when a quarter of the reserve more is free than when it was reached.
+        A step is left again only when a quarter of the reserve more is free than when it was reached; within the
+        reserve, an eighth.
         """
         try:
             self.free_bytes = self._filesystem.free_bytes(self._directory)
@@ -70,15 +81,14 @@ class DiskSpace:
         except OSError:
             return self.room  # a disk that fails says so with the next write
         free_bytes, reserve_bytes, before = self.free_bytes - size_bytes, self.reserve_bytes, self.room
-        quarter = reserve_bytes // 4
-        room, next_line = DiskSpaceLevel.PLENTY, 2 * reserve_bytes
-        for step, line, following in (
-            (DiskSpaceLevel.SHORT, 2 * reserve_bytes, reserve_bytes + quarter),
-            (DiskSpaceLevel.FULL, reserve_bytes + quarter, reserve_bytes),
-            (DiskSpaceLevel.NONE, reserve_bytes, 0),
-        ):
-            if free_bytes < line + (quarter if before >= step else 0):
-                room, next_line = step, following
+        room, next_line = DiskSpaceLevel.PLENTY, 0
+        for step in _LINE_EIGHTHS:
+            line = self.line_bytes(step)
+            margin = reserve_bytes // (4 if step <= DiskSpaceLevel.NONE else 8)
+            if free_bytes >= line + (margin if before >= step else 0):
+                next_line = line
+                break
+            room = step
         if room > before:
             probe("storage.space.less_room")
         elif room < before:
@@ -88,6 +98,25 @@ class DiskSpace:
         if room is not before and self.on_change is not None:
             self.on_change(before)
         return room
+
+    def line_bytes(self, level: DiskSpaceLevel) -> int:
+        """The free space below which a level other than `PLENTY` begins."""
+        return self.reserve_bytes * _LINE_EIGHTHS[level] // 8
+
+    @property
+    def floor_bytes(self) -> int:
+        """The last part of the reserve, which is left to the quorum's store and to checkpoints."""
+        return self.reserve_bytes // 8
+
+    def spare_bytes(self) -> int:
+        """Ask the disk how much is free above `floor_bytes`; on any thread. Raises `OSError`."""
+        return self._filesystem.free_bytes(self._directory) - self.floor_bytes
+
+    def compacted_segment_bytes_max(self) -> int:
+        """The largest segment that compaction can still copy when clients have used all the space that they may."""
+        if not self.reserve_bytes:
+            self.measure()
+        return max(_COMPACTED_SEGMENT_BYTES_MIN, self.reserve_bytes // 4)
 
     def may_reserve(self, size_bytes: int) -> bool:
         """May blocks be reserved ahead of what is written? Only where that brings nobody nearer to a full disk."""

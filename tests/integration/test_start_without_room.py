@@ -62,7 +62,7 @@ def test_the_quorums_store_opens_on_a_disk_without_a_byte_free(disk: Path) -> No
         store = RocksKeyValueStore(path)
         write(store, 1_000)
         store.close()
-    assert manager.space.measure() is DiskSpaceLevel.NONE
+    assert manager.space.measure() is DiskSpaceLevel.CRITICAL
     (disk / FILLER_FILE).unlink()
     assert manager.space.measure() is DiskSpaceLevel.PLENTY
     assert manager.keep_ballast()

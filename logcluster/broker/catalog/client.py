@@ -26,6 +26,7 @@ from logcluster.core.catalog.policies import DEFAULT_QUEUE_TYPE, default_type_po
 from logcluster.core.catalog.records import CATALOG_KEY, Entry, VirtualHost, key_of
 from logcluster.core.catalog.rules import CATALOG_LIMIT
 from logcluster.core.metadata.named_queues import check_not_standby
+from logcluster.model.disk_space_level import RESERVE_LIMIT
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, RequestTimedOut
 from logcluster.model.routing.entries import (
     DEFAULT_VIRTUAL_HOST,
@@ -329,6 +330,7 @@ class CatalogClient:
             local=lambda timeout_ms: self._host.change(request, timeout_ms),
             remote=remote,
             policy=_RETRY,
+            is_retriable=lambda error: error.retriable and error.facts.get("limit") != RESERVE_LIMIT,
             is_late=is_late,
             timeout_ms=timeout_ms,
         )

@@ -63,6 +63,7 @@ class CatalogHost(JournaledHost):
             self._environment.clock,
             on_delay=lambda error: log.warning("catalog_change_delayed", error=error.message),
             check=partial(self._runtime.serving_shard_of, CATALOG_KEY),
+            uses_reserve=True,
         )
         rules = await load_rules(self._environment, committed, position.sequence)
         self._leader = CatalogLeader(self._environment, committer, rules, feed)

@@ -99,8 +99,7 @@ class CatalogLeader:
         if delta.changed_broker_ids:
             self.feed.follow_brokers()
 
-    async def change(self, request: pb.ChangeCatalogRequest) -> pb.ChangeCatalogResponse:
-        """Make a change, and return when it is settled. Cancellation: it may be made."""
+    def _admit(self, request: pb.ChangeCatalogRequest) -> None:
         if request.leader_epoch > self.feed.position.leader_epoch:
             raise NotCoordinator("the catalog has a newer coordinator")
         try:
@@ -108,6 +107,12 @@ class CatalogLeader:
         except Overloaded:
             self._pools.report("catalog_pending_changes", request.user)
             raise
+        if not _is_deletion(request):
+            self._committer.check_room()
+
+    async def change(self, request: pb.ChangeCatalogRequest) -> pb.ChangeCatalogResponse:
+        """Make a change, and return when it is settled. Cancellation: it may be made."""
+        self._admit(request)
         owner = entries.owner_from_proto(request.owner) if request.HasField("owner") else None
         queue: NamedQueue | None = None
         cloud_queue: CloudEntry | None = None
@@ -246,6 +251,16 @@ class CatalogLeader:
     def _is_live(self, owner: Owner) -> bool:
         broker = self._reaper.broker_of(owner)
         return broker is not None and not broker.is_fenced
+
+
+def _is_deletion(request: pb.ChangeCatalogRequest) -> bool:
+    match request.WhichOneof("change"):
+        case "cloud_queue":
+            return isinstance(cloud_queues.change_from_proto(request.cloud_queue), Delete)
+        case "policies":
+            return not request.policies.stored
+        case kind:
+            return kind in {"delete_virtual_host", "delete_exchange", "delete_queue", "unbind", "release"}
 
 
 def _simple_decision(request: pb.ChangeCatalogRequest, owner: Owner | None) -> Callable[[CatalogRules], None]:

@@ -15,7 +15,8 @@ from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.requests import Request
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.core.coordinators.machine import Result
-from logcluster.model.errors import CoordinatorLoadInProgress, LogClusterError, NotCoordinator
+from logcluster.model.disk_space_level import change_refused
+from logcluster.model.errors import CoordinatorLoadInProgress, DiskFull, LogClusterError, NotCoordinator
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope
@@ -92,6 +93,7 @@ class Committer:
     Args:
         on_delay: called with the first error of a batch.
         check: called before each attempt, which it can fail with a `LogClusterError`.
+        uses_reserve: the host calls `check_room` before it accepts additions, so its batches need not wait for room.
 
     Attributes:
         problem: why the current batch is not committed yet, if an attempt has failed.
@@ -105,11 +107,19 @@ class Committer:
         *,
         on_delay: Callable[[LogClusterError], None],
         check: Callable[[], object] = lambda: None,
+        uses_reserve: bool = False,
     ) -> None:
         assert shard.leader is not None
         self.problem: LogClusterError | None = None
         self._leader, self._key, self._clock = shard.leader, key, clock
-        self._on_delay, self._check = on_delay, check
+        self._on_delay, self._check, self._uses_reserve = on_delay, check, uses_reserve
+
+    def check_room(self) -> None:
+        """Raise `Overloaded` if the shard's disks have no room for more of the clients' state."""
+        try:
+            self._leader.leadership.check_room_for_state()
+        except DiskFull as error:
+            raise change_refused(error) from None
 
     async def commit(self, records: tuple[object, ...]) -> None:
         """Retry a batch until it is committed. Appending it twice in a row must have no effect.
@@ -122,7 +132,14 @@ class Committer:
             deadline_ms = self._clock.monotonic_ms() + COMMIT_TIMEOUT_MS
             try:
                 self._check()
-                self._leader.submit(Request(self._key, lambda *_: result, deadline_ms=deadline_ms, future=future))
+                request = Request(
+                    self._key,
+                    lambda *_: result,
+                    deadline_ms=deadline_ms,
+                    future=future,
+                    uses_reserve=self._uses_reserve,
+                )
+                self._leader.submit(request)
                 await future
             except LogClusterError as error:
                 if self.problem is None and self._leader.state == "active":

@@ -4,6 +4,8 @@ A handler never sees an entity that has decided but unappended records: in that 
 Records are replayed into their entity only after the append succeeds. A rejected append therefore changes nothing, and
 its error is definite. A response waits until all state that it reveals is committed. A linearizable query waits for a
 record that was appended after it was handled; a barrier record is appended if there is no other.
+
+Every coordinator of every protocol writes through here, so this is where clients are kept out of the disk's reserve.
 """
 
 from __future__ import annotations
@@ -15,7 +17,14 @@ from typing import Any, Final, NamedTuple, Protocol
 from logcluster.broker.coordinators.requests import Held, Request
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.core.coordinators.machine import RecordCodec, Result
-from logcluster.model.errors import Disconnected, LogClusterError, NotCoordinator, NotLeaderOrFollower
+from logcluster.model.errors import (
+    CoordinatorNotAvailable,
+    Disconnected,
+    DiskFull,
+    LogClusterError,
+    NotCoordinator,
+    NotLeaderOrFollower,
+)
 from logcluster.model.internal_topics import BARRIER_KEY
 from logcluster.model.limits import COORDINATOR_BATCH_BYTES_MAX
 from logcluster.model.probes import probe
@@ -115,9 +124,18 @@ class RequestBatch:
 
     def _add(self, request: Request, held: Held[Any], result: Result[Any, Any]) -> None:
         records = list(map(self._codec.encode, result.records))
-        size_bytes = 0
+        size_bytes, is_deletion = 0, True
         for key, value in records:
-            size_bytes += len(key) + len(value or b"")
+            size_bytes += len(key)
+            if value is not None:
+                size_bytes += len(value)
+                is_deletion = False
+        if not is_deletion and not request.uses_reserve:
+            try:
+                self._host.leadership.check_room_for_state()
+            except DiskFull as error:
+                request.fail(_no_room(error))
+                return
         if self._records and self._size_bytes + size_bytes > COORDINATOR_BATCH_BYTES_MAX:
             probe("coordinator.batch.full")
             self._append()
@@ -230,4 +248,14 @@ def append_records(
         [(wall_ms, key, value, []) for key, value in records],
         compression=Compression.NONE if size_bytes <= _PLAIN_SIZE_BYTES_MAX else Compression.LZ4,
     )
-    return leadership.append(batch, read_header(batch), acks_all=True).next_offset
+    try:
+        return leadership.append(batch, read_header(batch), acks_all=True).next_offset
+    except DiskFull as error:
+        raise _no_room(error) from None
+
+
+def _no_room(error: DiskFull) -> CoordinatorNotAvailable:
+    """Unlike `DiskFull`, it is retriable: compaction or another leader may soon have room."""
+    return CoordinatorNotAvailable(
+        f"the coordinator cannot store the request: {error.message}", hint=error.hint, **error.facts
+    )

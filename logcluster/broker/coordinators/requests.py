@@ -18,10 +18,11 @@ class Request:
     Attributes:
         future: receives the response or the error. It is None for the runtime's own requests, which have no caller.
         is_linearizable: the request is a query whose response must not be stale.
+        uses_reserve: its records are appended even when the disks have no room for clients' state.
         was_appended: once it is set, a failure is not definite (P9).
     """
 
-    __slots__ = ("deadline_ms", "future", "handler", "is_linearizable", "key", "was_appended")
+    __slots__ = ("deadline_ms", "future", "handler", "is_linearizable", "key", "uses_reserve", "was_appended")
 
     def __init__(
         self,
@@ -31,12 +32,14 @@ class Request:
         deadline_ms: int,
         future: asyncio.Future[Any] | None,
         is_linearizable: bool = False,
+        uses_reserve: bool = False,
     ) -> None:
         self.key = key
         self.handler = handler
         self.deadline_ms = deadline_ms
         self.future = future
         self.is_linearizable = is_linearizable
+        self.uses_reserve = uses_reserve
         self.was_appended = False
 
     @property

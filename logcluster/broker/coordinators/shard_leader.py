@@ -195,7 +195,7 @@ class ShardLeader:
         """Let a handler of the runtime's own run, if the shard is served; nobody hears of its outcome."""
         if self.state == "active":
             deadline_ms = self._clock.monotonic_ms() + INTERNAL_TIMEOUT_MS
-            self._ready.append(Request(key, handler, deadline_ms=deadline_ms, future=None))
+            self._ready.append(Request(key, handler, deadline_ms=deadline_ms, future=None, uses_reserve=True))
             self._want_turn()
 
     def pause(self) -> None:

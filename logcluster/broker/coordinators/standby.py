@@ -3,16 +3,21 @@
 The store's position is trusted only if it lies within the log and was written in the leader epoch that the log's
 history has for it. Otherwise, the shard is emptied and read again from the start of the log, where compaction keeps the
 newest value of every key.
+
+The store holds values uncompressed, so it can need far more space than the log. It waits while the disk has none to
+spare, and compaction keeps the tombstones that it has not read.
 """
 
 from __future__ import annotations
+
+import sys
 
 from logcluster.broker.coordinators.store import StateStore
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.reads import (
     read_batches,
 )
-from logcluster.model.errors import OffsetOutOfRange
+from logcluster.model.errors import DiskFull, OffsetOutOfRange
 from logcluster.model.internal_topics import BARRIER_KEY
 from logcluster.model.probes import probe
 from logcluster.record.batch import decode_records, iterate_headers
@@ -21,6 +26,8 @@ from logcluster.storage.batch_scan import LogRead
 from logcluster.storage.shard_store import Change, ShardPosition, ShardStore
 
 READ_SIZE_BYTES = 1 << 20
+STORED_COPIES = 2
+"""A change is written to the store's log, and later to a table."""
 
 
 class Standby:
@@ -28,10 +35,15 @@ class Standby:
 
     def __init__(self, partition: Partition, store: StateStore, disk: DiskExecutor) -> None:
         self.partition = partition
-        self.position = ShardPosition(0, None, 0)
+        self.position: ShardPosition
+        self._move_to(ShardPosition(0, None, 0))
         self._store = store
         self._disk = disk
         self._limit_offset: int | None = None
+
+    def _move_to(self, position: ShardPosition) -> None:
+        self.position = position
+        self.partition.replica.applied_offset = position.next_offset
 
     def limit_to(self, offset: int | None) -> None:
         """Keep the store from advancing beyond an offset at or above the high watermark. None removes the limit."""
@@ -65,7 +77,7 @@ class Standby:
                 probe("coordinator.store.position_not_believed")
             await self._begin_anew()
             return
-        self.position = position
+        self._move_to(position)
 
     def _agrees(self, position: ShardPosition) -> bool:
         log = self.partition.log
@@ -77,14 +89,14 @@ class Standby:
 
     async def _begin_anew(self) -> None:
         shard, start = self.partition.topic_id_partition, self.partition.log.log_start_offset
-        self.position = await self._store.write(shard, lambda shards: shards.reset(shard, next_offset=start))
+        self._move_to(await self._store.write(shard, lambda shards: shards.reset(shard, next_offset=start)))
 
     async def catch_up(self) -> bool:
         """Take over one piece of what is committed; returns whether there was one. Cancellation: it may be taken over.
 
         Raises:
             StorageFailure: the store, or the log directory, cannot be used.
-            LogClusterError: the log cannot be read at the moment.
+            LogClusterError: the log cannot be read at the moment, or the disk has no room.
         """
         if not self.is_behind:
             return False
@@ -109,14 +121,33 @@ class Standby:
         if not read.data:
             return False
         shard = partition.topic_id_partition
-        self.position = await self._store.write(shard, lambda shards: self._take_over(shards, read))
+        self._move_to(await self._store.write(shard, lambda shards: self._take_over(shards, read)))
         return True
 
     def _take_over(self, shards: ShardStore, read: LogRead) -> ShardPosition:
-        changes, leader_epoch = committed_changes(read.data, self.position.next_offset)
-        return shards.apply(
-            self.partition.topic_id_partition, changes, next_offset=read.next_offset, leader_epoch=leader_epoch
-        )
+        """Apply what was read, or as many of its first batches as the disk has room for."""
+        data, next_offset, spare_bytes = read.data, read.next_offset, self._spare_bytes()
+        while True:
+            changes, leader_epoch = committed_changes(data, self.position.next_offset)
+            if (
+                not changes
+                or STORED_COPIES * sum(len(key) + len(value or b"") for key, value in changes) <= spare_bytes
+            ):
+                return shards.apply(
+                    self.partition.topic_id_partition, changes, next_offset=next_offset, leader_epoch=leader_epoch
+                )
+            batches = list(iterate_headers(data))
+            if len(batches) == 1 or spare_bytes <= 0:
+                raise DiskFull("the disk has no room for the coordinators' store")
+            end_position, _ = batches[len(batches) // 2]
+            data, next_offset = data[:end_position], batches[len(batches) // 2 - 1][1].next_offset
+
+    def _spare_bytes(self) -> int:
+        space = self.partition.replica.space
+        try:
+            return sys.maxsize if space is None else space.spare_bytes()
+        except OSError:
+            return sys.maxsize  # a disk that fails says so with the next write
 
 
 def committed_changes(data: bytes, start_offset: int) -> tuple[list[Change], int | None]:

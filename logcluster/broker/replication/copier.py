@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 
 from logcluster.core.replication.copies import WINDOW_CHUNKS, CopyThrottles, chunk_size_bytes
 from logcluster.model.errors import LogClusterError
-from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -140,9 +139,8 @@ class Copier:
             await self._send_chunk(copy, size_bytes_max)
 
     def _next_copy(self, queue: _CopyQueue) -> _Copy | None:
-        has_room = self._feed.has_room
         for copy in queue.copies:
-            if not copy.is_sent and (has_room or is_internal(copy.subscription.replica.topic)):
+            if not copy.is_sent and self._feed.has_room_for(copy.subscription.replica):
                 return copy
         return None
 

@@ -42,7 +42,6 @@ from logcluster.model.errors import (
     StorageFailure,
 )
 from logcluster.model.ids import TopicId
-from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.probes import probe
 from logcluster.record.header import CONTROL_FLAG
@@ -308,14 +307,13 @@ class ReplicaFeed:
                     follower_id, epoch, reported_offset, log_end_offset, log_start_offset, now_ms
                 )
 
-    @property
-    def has_room(self) -> bool:
-        """Whether the follower's disk accepts records of user topics."""
-        return self._room is not _NO_ROOM
+    def has_room_for(self, replica: Replica) -> bool:
+        """Whether the follower's disk accepts records of this partition."""
+        return self._room.for_topic(is_internal=replica.is_internal) is not _NO_ROOM
 
     def _on_room(self, disk_room: int) -> None:
         """The follower's disk takes more, or less, than before."""
-        self._room = DiskSpaceLevel(min(max(disk_room, DiskSpaceLevel.PLENTY), DiskSpaceLevel.NONE))
+        self._room = DiskSpaceLevel(min(max(disk_room, DiskSpaceLevel.PLENTY), DiskSpaceLevel.EXHAUSTED))
         self.copier.on_room()
         for subscription in self._subscriptions.values():
             subscription.leadership.on_replica_room(self.follower_id, self._room)
@@ -525,7 +523,7 @@ class ReplicaFeed:
         """What is ready, within credit, size and number."""
         news, self._read_news = self._read_news, []
         room = min(MESSAGE_SIZE_BYTES_MAX, self._credit_bytes)
-        has_no_room = self._room is _NO_ROOM
+        has_no_room = self._room >= _NO_ROOM
         for subscription in self._take_ready():
             if subscription.is_reading or (has_no_room and self._is_held_back(subscription, news)):
                 continue
@@ -553,8 +551,8 @@ class ReplicaFeed:
         return some
 
     def _is_held_back(self, subscription: FeedSubscription, news: list[PartitionNews]) -> bool:
-        """The follower has no room for records of users: if there are some, it is told all but these."""
-        if is_internal(subscription.replica.topic) or subscription.lacks_only_markers():
+        """Whether the follower has no room for the partition's records. It is then told everything but these."""
+        if self.has_room_for(subscription.replica) or subscription.lacks_only_markers():
             return False
         if subscription.next_offset < subscription.replica.log.log_end_offset:
             probe("replication.feed.held_back")

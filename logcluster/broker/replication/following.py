@@ -129,7 +129,8 @@ class Following(Role[int]):
         # ablation reserve-for-others: False
         if (
             replica.space is not None
-            and replica.space.take(len(data)) is _NO_ROOM
+            and (room := replica.space.take(len(data))) >= _NO_ROOM
+            and room.for_topic(is_internal=replica.is_internal) is _NO_ROOM
             and has_batch(data, CONTROL_FLAG, is_set=False)  # markers are small, and let others make room
         ):
             probe("replication.follower.full_disk_refused_batches")

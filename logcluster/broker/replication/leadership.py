@@ -58,7 +58,7 @@ from logcluster.runtime.wakeups import Signal
 
 _new_tuple: Final = tuple.__new__
 """Calling the class of a named tuple takes twice as long."""
-_FULL: Final = DiskSpaceLevel.FULL
+_CRITICAL: Final = DiskSpaceLevel.CRITICAL
 """A member of an enum takes long to look up."""
 START_COMMIT_TIMEOUT_MS: Final = 10_000
 DELETION_TIMEOUT_MS: Final = 8_000
@@ -74,6 +74,7 @@ class Leadership(Role[int]):
 
     __slots__ = (
         "_host",
+        "_refusing_level",
         "_start_committed",
         "full_queues",
         "guard",
@@ -94,6 +95,8 @@ class Leadership(Role[int]):
         super().__init__(settings.local_broker_id, registration.leader_epoch)
         self._host = host
         self.replica = replica
+        # ablation reserve-from-internal-topics: len(DiskSpaceLevel) if replica.is_internal else DiskSpaceLevel.FULL
+        self._refusing_level = DiskSpaceLevel.EXHAUSTED if replica.is_internal else DiskSpaceLevel.FULL
         self.is_over = False
         self.waiters = CommitWaiters()
         self.subscriptions: dict[int, FollowerSubscription] = {}
@@ -405,18 +408,31 @@ class Leadership(Role[int]):
             self.tier.check_room()
         space = self.replica.space
         # ablation reserve-for-others: False
-        if space is not None and space.take(size_bytes) >= _FULL:
+        if space is not None and space.take(size_bytes) >= self._refusing_level:
             self._refuse_full()
 
+    def check_room_for_state(self) -> None:
+        """Refuse what a client would add to an internal topic, while there is still room for deletions and queries.
+
+        Raises:
+            DiskFull: this disk, or those of too many followers, are `CRITICAL`.
+        """
+        # ablation reserve-from-internal-topics: return
+        space = self.replica.space
+        if space is not None and space.room >= _CRITICAL:
+            raise disk_full([self.leader_id])
+        if self.state.has_any_follower_short_of_room():
+            self.state.check_members_not_full()
+
     def _refuse_full(self) -> NoReturn:
-        """There is no room here for records of users.
+        """There is no room here for the partition's records.
 
         Raises:
             LeaderNotAvailable: another replica has room, and is about to lead.
             DiskFull: there is nobody else.
         """
         error = disk_full([self.leader_id])
-        if self.state.has_successor_with_room():
+        if not self.replica.is_internal and self.state.has_successor_with_room():
             probe("produce.refused_until_another_leads")
             raise LeaderNotAvailable(
                 f"{error.message}; leadership is moving to another replica", broker_id=self.leader_id
@@ -602,9 +618,9 @@ class Leadership(Role[int]):
             self._host.request_isr_change(self)
 
     def on_replica_room(self, follower_id: int, room: DiskSpaceLevel) -> None:
-        """A follower said what its disk has room for; the cluster's own topics go on everywhere."""
+        """A follower said what its disk has room for."""
         if self.replica.space is not None:
-            self.state.on_replica_room(follower_id, room)
+            self.state.on_replica_room(follower_id, room.for_topic(is_internal=self.replica.is_internal))
             self._host.request_isr_change(self)
 
     def on_held_back(self) -> None:

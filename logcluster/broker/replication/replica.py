@@ -40,6 +40,7 @@ class Replica:
         "_on_dirty",
         "appended_record_count",
         "appended_size_bytes",
+        "applied_offset",
         "clock",
         "config",
         "hidden_offset",
@@ -48,6 +49,7 @@ class Replica:
         "initial_end_offset",
         "is_copying",
         "is_dirty",
+        "is_internal",
         "is_synced_before_report",
         "log",
         "producers",
@@ -89,8 +91,10 @@ class Replica:
         """Whether a move is adding this replica, and it has not reached the leader's log end yet."""
         self.appended_record_count = self.appended_size_bytes = 0
         self.replicated_record_count = self.replicated_size_bytes = 0
-        self.space = None if is_internal(self.topic) else log.space
-        """What users' records have to leave free; None: all of it is there for this topic."""
+        self.space = log.space
+        self.is_internal = is_internal(self.topic)
+        self.applied_offset: int | None = None
+        """How far a coordinator's store has read the log, if there is one. It still needs the tombstones from there."""
         self.remote = NO_REMOTE_LOG
         """The committed state of the partition's records in the object store."""
         self.remote_reads: RemoteReads | None = None

@@ -187,6 +187,12 @@ class LeaderState:
                 in_sync_replicas=self.in_sync_replicas, min_in_sync_replicas=self.effective_min_in_sync_replicas
             )
 
+    def check_members_not_full(self) -> None:
+        """Raise `DiskFull` if full disks leave fewer members than a commit needs; nothing was written."""
+        full = [remote.broker_id for remote in self._in_sync_remotes if remote.room >= DiskSpaceLevel.FULL]
+        if full and len(self.in_sync_replicas) - len(full) < self.effective_min_in_sync_replicas:
+            raise disk_full(full)
+
     def has_member_short_of_space(self) -> bool:
         """Whether the disk of a follower that commits wait for is full, or nearly so."""
         return any(remote.room is not DiskSpaceLevel.PLENTY for remote in self._in_sync_remotes)

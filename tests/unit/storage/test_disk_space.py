@@ -40,7 +40,11 @@ def leave(disk: SimulatedDisk, free_bytes: int) -> None:
         (9_999, DiskSpaceLevel.FULL),
         (8_000, DiskSpaceLevel.FULL),
         (7_999, DiskSpaceLevel.NONE),
-        (0, DiskSpaceLevel.NONE),
+        (4_000, DiskSpaceLevel.NONE),
+        (3_999, DiskSpaceLevel.CRITICAL),
+        (2_000, DiskSpaceLevel.CRITICAL),
+        (1_999, DiskSpaceLevel.EXHAUSTED),
+        (0, DiskSpaceLevel.EXHAUSTED),
     ],
 )
 def test_steps_follow_from_the_reserve(disk: CountingDisk, free_bytes: int, room: DiskSpaceLevel) -> None:
@@ -50,7 +54,13 @@ def test_steps_follow_from_the_reserve(disk: CountingDisk, free_bytes: int, room
 
 @pytest.mark.parametrize(
     ("reached_at", "kept_at", "left_at"),
-    [(15_999, 17_999, 18_000), (9_999, 11_999, 12_000), (7_999, 9_999, 10_000)],
+    [
+        (15_999, 17_999, 18_000),
+        (9_999, 11_999, 12_000),
+        (7_999, 9_999, 10_000),
+        (3_999, 4_999, 5_000),
+        (0, 2_999, 3_000),
+    ],
 )
 def test_a_step_is_left_only_when_clearly_more_is_free(
     disk: CountingDisk, reached_at: int, kept_at: int, left_at: int

@@ -19,6 +19,8 @@ from logcluster.model.probes import counting
 from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlType, build_control_batch
+from logcluster.sim.disk import SimulatedDisk
+from logcluster.storage.disk_space import DiskSpace
 from logcluster.storage.shard_store import ShardPosition
 
 OTHER = TopicIdPartition(TOPIC_ID, 7)
@@ -328,3 +330,20 @@ async def test_a_shard_is_read_anew_from_a_compacted_log_with_the_same_outcome()
         bench.scope.spawn(bench.shard.follow(lambda: True), name="again")
         await bench.pass_time(STANDBY_PAUSE_MS)
         assert bench.stored() == before and len(before) == 6
+
+
+@in_virtual_time
+async def test_the_store_takes_only_what_the_disk_has_room_for_and_the_rest_later() -> None:
+    async with Bench() as bench:
+        disk = SimulatedDisk()
+        disk.capacity_bytes = 12_000
+        bench.follow(1)
+        for key, size_bytes in ((b"a/1", 3_000), (b"a/2", 3_000), (b"a/3", 6_000)):
+            bench.replicate((key, bytes(size_bytes)), epoch=1)
+        bench.partition.replica.space = DiskSpace(disk, "/", reserve_bytes=8_000)
+        await bench.pass_time(4 * STANDBY_PAUSE_MS)
+        assert list(bench.stored()) == [b"a/1", b"a/2"]
+        assert bench.partition.replica.applied_offset == 2
+        disk.capacity_bytes = None
+        await bench.pass_time(2 * STANDBY_PAUSE_MS)
+        assert len(bench.stored()) == 3
