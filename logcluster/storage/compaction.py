@@ -20,6 +20,7 @@ the old ones did. Only data below the recovery point is compacted.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
@@ -116,6 +117,7 @@ class CompactionRequest:
         needed_batches: base offsets of batches whose headers are kept even if all their records are removed.
         key_map_bytes_max: the memory limit. If not all keys fit, the pass compacts only part of the log.
         now_ms: the wall-clock time.
+        free_bytes_min: the pass ends rather than leave less free on the disk.
     """
 
     plan: CompactionPlan
@@ -125,6 +127,7 @@ class CompactionRequest:
     needed_batches: Collection[int]
     key_map_bytes_max: int
     now_ms: Callable[[], int]
+    free_bytes_min: int = 0
 
 
 class LogCompaction:
@@ -172,6 +175,7 @@ class LogCompaction:
         now_ms: Callable[[], int],
         needed_batches: Collection[int] = (),
         key_map_bytes_max: int = KEY_MAP_SIZE_BYTES_MAX,
+        free_bytes_min: int = 0,
     ) -> CompactionPass | None:
         """Begin to remove records that have a newer one of their key; None when it is not worth a pass, or not now.
 
@@ -182,6 +186,7 @@ class LogCompaction:
             now_ms: the wall clock.
             needed_batches: base offsets of batches whose headers stay even when their records go.
             key_map_bytes_max: bounds the memory; a pass that has no room for all keys compacts a part.
+            free_bytes_min: the pass ends rather than leave less free on the disk.
 
         Raises:
             StorageFailure: the disk failed; the log is failed for good.
@@ -208,6 +213,7 @@ class LogCompaction:
             needed_batches=needed_batches,
             key_map_bytes_max=key_map_bytes_max,
             now_ms=now_ms,
+            free_bytes_min=free_bytes_min,
         )
         return CompactionPass(
             request, self._files, self._history, self._health, self._memory, tail=self._tail, snapshots=self._snapshots
@@ -360,7 +366,7 @@ class CompactionPass:
     def _rewrite(self, old: Sequence[Segment]) -> Iterator[Turn]:
         """Write neighbours as one segment, and let it take their place."""
         new, temporary, file = self._files.create_beside(old[0].base_offset)
-        output = _Output(file, new, self._config)
+        output = _Output(file, new, self._config, check_room=self._check_room)
         try:
             for segment in old:
                 for header, data in self._batches(segment):
@@ -398,6 +404,10 @@ class CompactionPass:
             self._files.drop_merged()
             yield Turn.FILES
             self._files.end_merge()
+
+    def _check_room(self, size_bytes: int) -> None:
+        if self._files.free_bytes() - size_bytes < self._request.free_bytes_min:
+            raise OSError(errno.ENOSPC, "no room for a copy of the segment")
 
     def _select(self, segment: Segment, header: BatchHeader, data: bytes, *, end_offset: int) -> bytes | None:
         """What is to be written of a batch; None when nothing of it stays."""
@@ -456,8 +466,9 @@ class CompactionPass:
 class _Output:
     """The file of a new segment while it is being written."""
 
-    def __init__(self, file: File, segment: Segment, config: LogConfig) -> None:
+    def __init__(self, file: File, segment: Segment, config: LogConfig, *, check_room: Callable[[int], None]) -> None:
         self.file = file
+        self._check_room = check_room
         self._segment = segment
         self._config = config
         self._parts: list[bytes] = []
@@ -492,6 +503,7 @@ class _Output:
         self.file.sync()
 
     def _write(self) -> None:
+        self._check_room(self._pending_bytes)
         self.file.write_at(self._segment.size_bytes - self._pending_bytes, b"".join(self._parts))
         self._unsynced_bytes += self._pending_bytes
         self._parts, self._pending_bytes = [], 0

@@ -455,12 +455,14 @@ class PartitionLog:
     def prepare_flush(self, *, with_epochs: bool = False) -> PendingFlush | None:
         """What to sync so that everything appended so far is durable; None when all is, or a flush is under way.
 
-        With `with_epochs`, what only the checkpoint waits for is written, too.
+        With `with_epochs`, what only the checkpoint or compaction waits for is written, too.
         The caller runs `PendingFlush.run` on a thread and hands it to `complete_flush` afterwards, also when it failed.
         """
         if self._health.failure is not None:
             self._health.check_usable()
-        is_wanted = self.flushed_offset < self.log_end_offset or (with_epochs and self.is_held_back)
+        is_wanted = self.flushed_offset < self.log_end_offset or (
+            with_epochs and (self.is_held_back or self.files.has_unindexed)
+        )
         if self.files.in_flight is not None or not is_wanted:
             return None
         return self.files.begin_flush(
@@ -672,6 +674,20 @@ class PartitionLog:
             with self._segments.changing_files():
                 self._health.on_disk(lambda: self._roll_for_retention(last))
         return last.next_offset
+
+    def close_active_segment(self) -> None:
+        """Start a new segment, unless the active one is empty or the disk has no room for another file.
+
+        Raises: StorageFailure, as `append`.
+        """
+        self._health.check_usable()
+        active = self._segments.active
+        if active is not None and active.size_bytes:
+            try:
+                self._roll(active)
+            except OSError as error:
+                if not is_disk_full(error):
+                    raise self._health.disk_failed(error) from error
 
     def _roll_for_retention(self, active: Segment) -> None:
         probe("storage.retention.rolled_active")

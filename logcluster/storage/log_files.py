@@ -351,6 +351,15 @@ class LogFiles:
                 return segments[:number]
         return segments
 
+    @property
+    def has_unindexed(self) -> bool:
+        """Whether a closed segment waits for a flush, which syncs it and writes its index."""
+        return bool(self._unindexed)
+
+    def free_bytes(self) -> int:
+        """Ask the disk how much is free; on any thread."""
+        return self._filesystem.free_bytes(self._directories[0])
+
     def note_gaps(self) -> None:
         """Make durable that offsets may be missing; on any thread, once the history says so."""
         content = None

@@ -5,12 +5,17 @@ copies may differ in size for a while. A follower that fetches old records recei
 
 Invariant: tombstones are kept while any replica is out of sync. Otherwise, a replica that was offline for longer than
 the tombstone retention would keep the deleted records forever, and serve them when it becomes leader.
+
+On a full disk compaction is urgent, because nothing else frees the space of a compacted topic. It then checks the logs
+often, closes their active segments, ignores the dirty ratio, and does not yield the CPU. A pass copies one segment at a
+time into the reserve, and `DiskSpace.compacted_segment_bytes_max` ensures that a segment fits.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from typing import Final, NamedTuple
 
 from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.replication.holds import DeletionHolds
@@ -23,6 +28,7 @@ from logcluster.core.metadata.config_keys import INT64_MAX
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import LogClusterError
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import MIB
 from logcluster.runtime.clock import Clock
@@ -31,10 +37,17 @@ from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.interval import Interval
 from logcluster.runtime.processor import IdleProcessor, Processor
 from logcluster.storage.compaction import CompactionPass, CompactionProgress, Turn
+from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_manager import LogManager
+from logcluster.storage.segment import Segment
 
 log = get_logger("replicas")
 shard_log = get_logger("coordinators")
+
+URGENT_INTERVAL_MS: Final = 250
+GROWING_DIRTY_RATIO_MIN: Final = 0.1
+GROWING_DIRTY_RESERVE_SHARE: Final = 1024
+"""On a full disk, a log that still grows waits for that ratio and this share of the reserve, or it would never rest."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,8 +79,18 @@ class CompactorSettings:
         )
 
 
+class _Rest(NamedTuple):
+    """The pause of a log after an urgent pass. Unless that pass was in vain, enough new records end it."""
+
+    until_ms: int
+    was_in_vain: bool
+
+
 class Compactor:
     """Compacts the partitions of one broker. Call `run` in a task scope.
+
+    Args:
+        settle: has a log flushed and a checkpoint written soon.
 
     Attributes:
         pass_count: the number of completed passes.
@@ -84,6 +107,7 @@ class Compactor:
         *,
         log_manager: LogManager,
         holds: DeletionHolds,
+        settle: Callable[[Partition], None],
         clock: Clock,
         disk: DiskExecutor,
     ) -> None:
@@ -92,6 +116,8 @@ class Compactor:
         self._settings = settings
         self._log_manager = log_manager
         self._holds = holds
+        self._settle = settle
+        self._rests: dict[TopicIdPartition, _Rest] = {}
         self._clock = clock
         self._disk = disk
         self.processor: Processor = IdleProcessor()
@@ -107,10 +133,20 @@ class Compactor:
     def reconfigure(self, settings: CompactorSettings) -> None:
         """Use other settings, also for the pass in progress."""
         self._settings = settings
-        self._interval.set_length(settings.check_interval_ms)
+        self.on_disk_room()
         self._pace.set_limits(
             bytes_per_second_max=settings.bytes_per_second_max, processor_percent=settings.processor_percent
         )
+
+    def on_disk_room(self) -> None:
+        """The disk space level has changed."""
+        interval_ms = self._settings.check_interval_ms
+        self._interval.set_length(min(interval_ms, URGENT_INTERVAL_MS) if self._is_urgent else interval_ms)
+
+    @property
+    def _is_urgent(self) -> bool:
+        # ablation compaction-on-full-disks: False
+        return self._log_manager.space.room >= DiskSpaceLevel.FULL
 
     @property
     def remaining_bytes(self) -> int:
@@ -125,44 +161,81 @@ class Compactor:
 
     async def run(self) -> None:
         """Work until cancelled."""
+        self.on_disk_room()
         while True:
             await self._interval.wait()
             await self.compact_all()
 
     async def compact_all(self) -> None:
         """Compact every partition for which it is worth a pass now."""
-        for partition in list(self._hosted):
-            if self._log_manager.failure is not None or self._log_manager.space.room is not DiskSpaceLevel.PLENTY:
-                return  # a pass needs room for another copy of a segment
-            if not self.may_delete() or time_gap(self._clock):
+        now_ms = self._clock.monotonic_ms()
+        self._rests = {key: rest for key, rest in self._rests.items() if rest.until_ms > now_ms}
+        for partition in [one for one in self._hosted if one.replica.config.is_compacted]:
+            if self._log_manager.failure is not None or not self.may_delete() or time_gap(self._clock):
                 return
-            if self._wants_compaction(partition) and not self.is_postponed(partition):
-                try:
+            try:
+                if self._wants_compaction(partition):
                     await self._compact(partition)
-                except LogClusterError as error:
-                    # The log has stepped aside, or the directory has stopped; both say so themselves.
-                    if is_internal(partition.topic):
-                        shard_log.warning(
-                            "shard_not_rewritten", partition=str(partition.topic_partition), error=error.message
-                        )
+                if self._is_urgent and self._wants_compaction(partition):
+                    self._prepare_next_pass(partition)
+            except LogClusterError as error:
+                # The log has stepped aside, or the directory has stopped; both say so themselves.
+                if is_internal(partition.topic):
+                    shard_log.warning(
+                        "shard_not_rewritten", partition=str(partition.topic_partition), error=error.message
+                    )
 
     def _wants_compaction(self, partition: Partition) -> bool:
         log = partition.log
         config = partition.replica.config
-        if not config.is_compacted or config.restore_id or log.failure is not None:
+        if not config.is_compacted or config.restore_id or log.failure is not None or self.is_postponed(partition):
             return False
+        if self._is_urgent:
+            return self._is_worth_urgent_pass(partition)
         return not is_internal(partition.topic) or log.size_bytes >= self._settings.internal_log_bytes_min
 
-    async def _compact(self, partition: Partition) -> None:
+    def _is_worth_urgent_pass(self, partition: Partition) -> bool:
+        stored, space, rest = partition.log, self._log_manager.space, self._rests.get(partition.topic_id_partition)
+        if rest is None and space.room.for_topic(is_internal=is_internal(partition.topic)) >= DiskSpaceLevel.FULL:
+            return True  # its writers are refused
+        if rest is not None and rest.was_in_vain:
+            return False
+        dirty_bytes = sum(segment.size_bytes for segment in _dirty_segments(stored))
+        return dirty_bytes >= max(
+            space.reserve_bytes // GROWING_DIRTY_RESERVE_SHARE, stored.size_bytes * GROWING_DIRTY_RATIO_MIN
+        )
+
+    def _prepare_next_pass(self, partition: Partition) -> None:
+        """A pass takes only closed segments below the stored recovery point. Bring the dirty records there."""
         stored = partition.log
+        if not (dirty := _dirty_segments(stored)):
+            return
+        if dirty[0] is stored.files.segments.active:
+            stored.close_active_segment()
+        end_offset = min(dirty[-1].next_offset, partition.replica.last_stable_offset)
+        if stored.files.has_unindexed or self._log_manager.stored_recovery_point(stored) < end_offset:
+            self._settle(partition)
+
+    def _free_bytes_min(self) -> int:
+        """A pass must not cause producers to be refused. Once they are, it may use the reserve, or half of its rest."""
+        space = self._log_manager.space
+        if not self._is_urgent:
+            # ablation compaction-on-full-disks: space.line_bytes(DiskSpaceLevel.SHORT)
+            return space.line_bytes(DiskSpaceLevel.FULL)
+        return min(space.floor_bytes, space.free_bytes // 2)
+
+    async def _compact(self, partition: Partition) -> None:
+        stored, is_urgent = partition.log, self._is_urgent
+        policy = policy_of(partition.replica.config)
         compaction = stored.compaction.begin(
-            replace(policy_of(partition.replica.config), tombstones_kept_from=self._copied_offset(partition)),
+            replace(policy, tombstones_kept_from=self._copied_offset(partition), is_urgent=is_urgent),
             stored.config,
             start_offset=stored.log_start_offset,
             below_offset=min(partition.replica.last_stable_offset, self._log_manager.stored_recovery_point(stored)),
             now_ms=self._clock.now_ms,
             needed_batches=partition.producers.remembered_offsets(),
             key_map_bytes_max=self._settings.key_map_bytes_max,
+            free_bytes_min=self._free_bytes_min(),
         )
         if compaction is None:
             return
@@ -176,6 +249,11 @@ class Compactor:
             self.read_bytes += progress.read_bytes
             self.removed_bytes += progress.before_bytes - progress.after_bytes
             self.removed_record_count += progress.removed_records
+        if is_urgent:
+            self._rests[partition.topic_id_partition] = _Rest(
+                until_ms=self._clock.monotonic_ms() + self._settings.check_interval_ms,
+                was_in_vain=not progress.is_complete and progress.after_bytes >= progress.before_bytes,
+            )
         if progress.is_complete:
             self.pass_count += 1
             log.info(
@@ -194,8 +272,10 @@ class Compactor:
                 )
 
     def _copied_offset(self, partition: Partition) -> int:
-        """The offset below which every replica, and every running standby or backup, has the tombstones."""
+        """The offset below which all replicas, standbys, backups and a coordinator's store have the tombstones."""
         offset = partition.log.log_end_offset if self._is_everywhere(partition) else 0
+        if partition.replica.applied_offset is not None:
+            offset = min(offset, partition.replica.applied_offset)
         # ablation tombstones-wait-for-standbys: offset
         return self._holds.limit(partition.topic_id_partition, offset, self._clock.monotonic_ms())
 
@@ -225,8 +305,15 @@ class Compactor:
             now_ms = clock.monotonic_ms()
             if pace.wants_look(now_ms):
                 pace.look(now_ms, used_ns=processor.used_ns(), waited_ns=processor.waited_ns())
-            if pause_ms := pace.pause_ms(now_ms, size_bytes=done_bytes - before_bytes, used_ns=used_ns):
+            if pause_ms := pace.pause_ms(
+                now_ms, size_bytes=done_bytes - before_bytes, used_ns=0 if self._is_urgent else used_ns
+            ):
                 await clock.sleep_ms(pause_ms)
+
+
+def _dirty_segments(stored: PartitionLog) -> list[Segment]:
+    clean_offset = stored.compaction.clean_offset
+    return [one for one in stored.files.segments.segments if one.size_bytes and one.next_offset > clean_offset]
 
 
 def policy_of(config: TopicConfig) -> CompactionPolicy:

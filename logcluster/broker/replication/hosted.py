@@ -251,8 +251,11 @@ class HostedPartitions:
     def _log_config(self, topic: str, config: TopicConfig) -> LogConfig:
         """What of a topic's settings concerns the log, within the broker's own bounds."""
         is_deleted = config.is_deleted and not config.restore_id and not config.standby_source
+        segment_bytes = min(config.segment_bytes, self._segment_bytes_max)
+        if config.is_compacted:
+            segment_bytes = min(segment_bytes, self._log_manager.space.compacted_segment_bytes_max())
         return LogConfig(
-            segment_bytes=min(config.segment_bytes, self._segment_bytes_max),
+            segment_bytes=segment_bytes,
             # Only closed segments are compacted.
             segment_ms=min(config.segment_ms, config.max_compaction_lag_ms if config.is_compacted else INT64_MAX),
             retention_ms=config.retention_ms if is_deleted else None,

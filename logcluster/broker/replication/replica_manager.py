@@ -160,7 +160,13 @@ class ReplicaManager:
             disk=disk,
         )
         self.compactor = Compactor(
-            self.hosted, settings.compactor, log_manager=log_manager, holds=self.holds, clock=clock, disk=disk
+            self.hosted,
+            settings.compactor,
+            log_manager=log_manager,
+            holds=self.holds,
+            settle=self._upkeep.settle,
+            clock=clock,
+            disk=disk,
         )
         log_manager.space.on_change = self._on_disk_room
 
@@ -452,4 +458,5 @@ class ReplicaManager:
         """The disk takes more, or less, than before: leaders and the controller go by it."""
         log_disk_room(self.log_manager.directory, self.log_manager.space, before)
         self._streams.on_disk_room()
+        self.compactor.on_disk_room()
         self._on_news()

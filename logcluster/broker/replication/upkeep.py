@@ -139,6 +139,12 @@ class ReplicaUpkeep:
         """A log's start has moved: delete the segments below it without waiting for the next retention check."""
         self._trimmed[key] = None
 
+    def settle(self, partition: Partition) -> None:
+        """Flush a log and write a checkpoint soon, because compaction waits for both."""
+        self._flusher.write_epochs(partition)
+        self.note_activity()
+        self._checkpoint_wanted.set()
+
     def note_role_changes(self, count: int) -> None:
         """So many partitions are about to change roles; of many, clients then send all that has waited."""
         self._has_new_times = True
@@ -294,12 +300,13 @@ class ReplicaUpkeep:
         if now_ms >= self._next_early_retention_ms:
             self._next_early_retention_ms = now_ms + EARLY_RETENTION_MS
             await self.apply_retention(now_ms)
+            await self._keep_ballast()
         await self._empty_trash(now_ms, at_once=True)
 
     async def _keep_ballast(self) -> None:
-        """Once there is plenty of room, keep some for the next start."""
+        """Keep room for the next start."""
         log_manager = self._log_manager
-        if self._has_ballast or log_manager.failure is not None or log_manager.space.room is not DiskSpaceLevel.PLENTY:
+        if self._has_ballast or log_manager.failure is not None:
             return
         try:
             self._has_ballast = await self._disk.run(log_manager.keep_ballast)

@@ -26,6 +26,7 @@ class CompactionPolicy:
 
     Args:
         tombstones_kept_from: tombstones from this offset on stay, even if their retention has expired.
+        is_urgent: the disk is full. Anything dirty or expired is worth a pass, and no later record is waited for.
     """
 
     min_cleanable_dirty_ratio: float = 0.5
@@ -33,6 +34,7 @@ class CompactionPolicy:
     max_compaction_lag_ms: int | None = None
     delete_retention_ms: int = 24 * 60 * 60 * 1000
     tombstones_kept_from: int | None = None
+    is_urgent: bool = False
 
 
 class SegmentFacts(NamedTuple):
@@ -142,14 +144,15 @@ def plan_pass(
 
     Args:
         below_offset: of segments that reach it nothing may be removed: their records can still be truncated, or belong
-            to open transactions.
+            to open transactions. An urgent pass also takes a segment that ends exactly there.
     """
     youngest_ms = now_ms - policy.min_compaction_lag_ms
     end_offset = state.clean_offset
     clean_bytes = dirty_bytes = 0
     is_due = False
+    last_end = below_offset if policy.is_urgent else below_offset - 1
     for segment in segments:
-        if segment.next_offset >= below_offset or (policy.min_compaction_lag_ms and segment.newest_ms > youngest_ms):
+        if segment.next_offset > last_end or (policy.min_compaction_lag_ms and segment.newest_ms > youngest_ms):
             break
         if not state.is_filled and segment.base_offset < state.clean_offset <= segment.next_offset:
             is_due = True
@@ -160,14 +163,16 @@ def plan_pass(
         dirty_bytes += segment.size_bytes
         if policy.max_compaction_lag_ms is not None:
             is_due = is_due or segment.oldest_ms < now_ms - policy.max_compaction_lag_ms
+    tombstones_end = state.tombstones_end(now_ms, policy.delete_retention_ms)
+    if policy.tombstones_kept_from is not None:
+        tombstones_end = min(tombstones_end, policy.tombstones_kept_from)
+    if policy.is_urgent and (dirty_bytes or (clean_bytes and tombstones_end > state.removed.offset)):
+        is_due = True
     if not dirty_bytes and not is_due:
         return None
     dirty_ratio = dirty_bytes / (clean_bytes + dirty_bytes)
     if dirty_ratio < policy.min_cleanable_dirty_ratio and not is_due:
         return None
-    tombstones_end = state.tombstones_end(now_ms, policy.delete_retention_ms)
-    if policy.tombstones_kept_from is not None:
-        tombstones_end = min(tombstones_end, policy.tombstones_kept_from)
     return CompactionPlan(
         dirty_offset=max(state.clean_offset, segments[0].base_offset),
         end_offset=end_offset,

@@ -16,6 +16,7 @@ from logcluster.config import load
 from logcluster.core.metadata.config_keys import DAY_MS
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import InvalidRecord
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.record.batch import decode_records, iterate_headers, read_header, stamp
@@ -29,6 +30,7 @@ from logcluster.storage.log_manager import LogManager
 
 CONFIG = LogConfig(segment_bytes=4_000)
 INTERNAL_BYTES_MIN = 30_000
+RESERVE_BYTES = 400_000
 
 
 class Clock:
@@ -86,8 +88,9 @@ class Host:
 
     def __init__(self, *policies: str, bytes_per_second_max: int = 1 << 30, topic: str = "topic") -> None:
         self.clock: Any = Clock()
+        self.disk = SimulatedDisk()
         self.manager = LogManager.open(
-            SimulatedDisk(), "/data", cluster_id="c", node_id=1, new_directory_id=lambda: b"d" * 16
+            self.disk, "/data", cluster_id="c", node_id=1, new_directory_id=lambda: b"d" * 16
         )
         self._topic = topic
         self.partitions: list[Any] = []
@@ -101,6 +104,7 @@ class Host:
             CompactorSettings(bytes_per_second_max=bytes_per_second_max, internal_log_bytes_min=INTERNAL_BYTES_MIN),
             log_manager=self.manager,
             holds=DeletionHolds(),
+            settle=self._settle,
             clock=self.clock,
             disk=InlineDisk(),
         )
@@ -113,7 +117,7 @@ class Host:
         return SimpleNamespace(
             log=log,
             producers=ProducerStates(),
-            replica=SimpleNamespace(config=config, last_stable_offset=log.high_watermark),
+            replica=SimpleNamespace(config=config, last_stable_offset=log.high_watermark, applied_offset=None),
             topic=name.topic,
             topic_partition=name,
             topic_id_partition=log.topic_id_partition,
@@ -127,6 +131,15 @@ class Host:
         self.manager.checkpoint()
         for partition in self.partitions:
             partition.replica.last_stable_offset = partition.log.high_watermark
+
+    def _settle(self, partition: Any) -> None:
+        partition.log.flush()
+        self.manager.checkpoint()
+
+    def leave(self, free_bytes: int, room: DiskSpaceLevel) -> None:
+        self.disk.capacity_bytes = self.disk.used_bytes() + free_bytes
+        self.manager.space.set_reserve(RESERVE_BYTES)
+        assert self.manager.space.room is room
 
     def sizes(self) -> list[int]:
         return [partition.log.size_bytes for partition in self.partitions]
@@ -312,3 +325,81 @@ async def test_a_backup_learns_of_a_pass_from_its_start_also_when_settings_chang
     host.clock.sleep_ms = reconfigure_and_look
     await host.compactor.compact_all()
     assert set(seen) == {partition.log.compaction.clean_offset} != {0}
+
+
+def values(host: Host) -> list[tuple[bytes | None, bytes | None]]:
+    log, found, offset = host.partitions[0].log, [], 0
+    while offset < log.log_end_offset:
+        read = log.read(offset, size_bytes_max=1 << 20, end_offset=log.log_end_offset)
+        for position, header in iterate_headers(read.data):
+            found += [
+                (one.key, one.value) for one in decode_records(read.data[position : position + header.size_bytes])
+            ]
+        offset = read.next_offset
+    return found
+
+
+async def compact_in_rounds(host: Host) -> None:
+    for _ in range(3):
+        await host.compactor.compact_all()
+        host.clock.slept_ms += CompactorSettings().check_interval_ms
+    await host.compactor.compact_all()
+
+
+@pytest.mark.parametrize(
+    ("free_bytes", "room"),
+    [(450_000, DiskSpaceLevel.FULL), (150_000, DiskSpaceLevel.CRITICAL), (20_000, DiskSpaceLevel.EXHAUSTED)],
+)
+async def test_on_a_full_disk_even_the_active_segment_is_compacted(free_bytes: int, room: DiskSpaceLevel) -> None:
+    host = Host("compact")
+    host.partitions[0].replica.config = TopicConfig.from_overrides(
+        {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "1"}
+    )
+    await host.compactor.compact_all()
+    host.leave(free_bytes, room)
+    await compact_in_rounds(host)
+    assert sorted(key for key, _ in values(host)) == [b"key-0", b"key-1", b"key-2"]
+    pass_count = host.compactor.pass_count
+    await compact_in_rounds(host)
+    assert host.compactor.pass_count == pass_count, "a clean log is left alone"
+
+
+async def test_a_disk_that_is_short_of_space_is_compacted_but_not_until_it_is_full() -> None:
+    host = Host("compact")
+    host.append(host.partitions[0].log, 20)
+    host.leave(500_100, DiskSpaceLevel.SHORT)
+    await host.compactor.compact_all()
+    assert host.compactor.pass_count == 0
+    host.leave(510_000, DiskSpaceLevel.SHORT)
+    await host.compactor.compact_all()
+    assert host.compactor.pass_count == 1
+
+
+async def test_a_pass_without_room_for_its_copy_is_not_repeated_at_once() -> None:
+    host = Host("compact")
+    await host.compactor.compact_all()
+    host.append(host.partitions[0].log, 30, key=b"new")
+    host.leave(1_500, DiskSpaceLevel.EXHAUSTED)
+    for _ in range(2):  # the first one frees a little
+        await host.compactor.compact_all()
+    read_bytes = host.compactor.read_bytes
+    await host.compactor.compact_all()
+    assert (host.compactor.pass_count, host.compactor.read_bytes) == (1, read_bytes)
+    assert {key for key, _ in values(host)} == {b"key-0", b"key-1", b"key-2", b"new"}
+    assert host.manager.failure is None
+
+
+@pytest.mark.parametrize(("applied_offset", "is_kept"), [(None, False), (101, False), (100, True)])
+async def test_a_full_disk_sheds_the_expired_tombstones_that_a_coordinator_has_read(
+    applied_offset: int | None, is_kept: bool
+) -> None:
+    host = Host("compact")
+    host.partitions[0].replica.applied_offset = applied_offset
+    host.append(host.partitions[0].log, 1, key=b"key-0", value=None)
+    host.leave(450_000, DiskSpaceLevel.FULL)
+    await compact_in_rounds(host)
+    assert (b"key-0", None) in values(host)
+    host.clock.slept_ms += 2 * DAY_MS
+    await compact_in_rounds(host)
+    assert ((b"key-0", None) in values(host)) is is_kept
+    assert len(values(host)) == 2 + is_kept
