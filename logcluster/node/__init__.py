@@ -26,7 +26,6 @@ from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
 from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node.component import Components
@@ -207,8 +206,9 @@ class Node:
             await component.start()
         if self.config.is_broker:
             await stack.enter_async_context(context.lifecycle)
-        elif context.logs.space.measure() is DiskSpaceLevel.PLENTY:
-            await context.disk.run(context.logs.keep_ballast)  # a broker does this whenever it has enough space
+        else:
+            context.logs.space.measure()
+            await context.disk.run(context.logs.keep_ballast)  # a broker does this until the ballast is complete
         self.is_started = True
         log.info(
             "node_started",

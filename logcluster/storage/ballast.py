@@ -1,12 +1,18 @@
 """Frees space at startup if the disk is full, before anything is opened: first deleted files, then the ballast.
 
 The ballast is a file that only reserves blocks. A process that finds the disk full deletes it, because RocksDB needs
-some space to open a store, and no topic can be deleted without the quorum's store. The file is recreated when there is
-plenty of space. Merely leaving space free would not work, because other programs could use it.
+some space to open a store, and no topic can be deleted without the quorum's store. Once the stores are open, it takes
+back nearly all that is left, for the next start. Merely leaving space free would not work, because other programs could
+use it.
+
+The file is filled with noise. On filesystems that compress, deduplicate or copy on write, such as ZFS, zeros and
+preallocation reserve nothing. Earlier releases wrote zeros, and such a ballast is replaced.
 """
 
 from __future__ import annotations
 
+from contextlib import closing
+from hashlib import shake_128
 from typing import Final
 
 from logcluster.model.limits import MIB
@@ -22,11 +28,14 @@ BALLAST_BYTES_MAX: Final = 16 * MIB
 """Two stores write what their logs hold into tables when they are opened: 4 MiB each, rarely 8."""
 PLENTY_BYTES: Final = 4 * BALLAST_BYTES_MAX
 """With so much free, the deleted files of each log can wait until the log is opened."""
+WORKING_BYTES_MAX: Final = 4 * MIB
+"""The ballast leaves so much free, or an eighth of the reserve, so that the quorum can commit deletions."""
 _CHUNK_BYTES: Final = MIB
+_SAMPLE_BYTES: Final = 64
 
 
 def make_room(filesystem: Filesystem, directory: str) -> None:
-    """Remove what was deleted before, and the ballast where less is free than it holds; the caller has the lock.
+    """Remove what was deleted before, and the ballast if a start may need more than is free; the caller has the lock.
 
     Raises:
         OSError: the disk failed.
@@ -43,43 +52,35 @@ def make_room(filesystem: Filesystem, directory: str) -> None:
                 for file_name in files:
                     if file_name.endswith((DELETED_SUFFIX, TEMPORARY_SUFFIX)):
                         filesystem.remove(join(path, file_name))
-    ballast_bytes = _size_of(filesystem, directory)
-    if ballast_bytes and filesystem.free_bytes(directory) < ballast_bytes:
+    if BALLAST_FILE in names and filesystem.free_bytes(directory) < BALLAST_BYTES_MAX:
         probe("storage.start.ballast_released")
         filesystem.remove(join(directory, BALLAST_FILE))
 
 
-def keep_ballast(filesystem: Filesystem, directory: str, reserve_bytes: int) -> bool:
-    """Make the ballast, half as large as the reserve, where it is missing; blocks. False when there was no room.
+def keep_ballast(filesystem: Filesystem, directory: str, reserve_bytes: int, *, seed: bytes) -> bool:
+    """Grow the ballast towards half of the reserve, as far as there is room; blocks. Returns whether it is complete.
+
+    Args:
+        seed: differs between log directories, so that their ballasts cannot share blocks.
 
     Raises:
-        OSError: the disk failed otherwise.
+        OSError: the disk failed, other than by being full.
     """
-    size_bytes = min(BALLAST_BYTES_MAX, reserve_bytes // 2)
-    if _size_of(filesystem, directory) >= size_bytes:
-        return True
-    file = filesystem.open(join(directory, BALLAST_FILE), create=True)
+    target_bytes = min(BALLAST_BYTES_MAX, reserve_bytes // 2)
+    working_bytes = min(WORKING_BYTES_MAX, reserve_bytes // 8)
     try:
-        file.preallocate(size_bytes)
-        for position in range(file.size(), size_bytes, _CHUNK_BYTES):  # where blocks cannot be reserved
-            file.write_at(position, bytes(min(_CHUNK_BYTES, size_bytes - position)))
-        file.sync()
+        with closing(filesystem.open(join(directory, BALLAST_FILE), create=True)) as file:
+            if file.size() and not any(file.read_at(0, _SAMPLE_BYTES)):
+                file.truncate(0)
+            size_bytes = file.size()
+            end = min(target_bytes, size_bytes + filesystem.free_bytes(directory) - working_bytes)
+            if end > size_bytes:
+                for position in range(size_bytes, end, _CHUNK_BYTES):
+                    noise = shake_128(b"%d:%b" % (position, seed))
+                    file.write_at(position, noise.digest(min(_CHUNK_BYTES, end - position)))
+                file.sync()
+            return file.size() >= target_bytes
     except OSError as error:
-        file.truncate(0)
         if is_disk_full(error):
             return False
         raise
-    finally:
-        file.close()
-    return True
-
-
-def _size_of(filesystem: Filesystem, directory: str) -> int:
-    path = join(directory, BALLAST_FILE)
-    if not filesystem.exists(path):
-        return 0
-    file = filesystem.open(path)
-    try:
-        return file.size()
-    finally:
-        file.close()

@@ -511,7 +511,9 @@ class LogManager:
             StorageFailure: the disk failed; the directory has stopped.
         """
         try:
-            return keep_ballast(self._filesystem, self.directory, self.space.reserve_bytes)
+            return keep_ballast(
+                self._filesystem, self.directory, self.space.reserve_bytes, seed=self.identity.directory_id
+            )
         except OSError as error:
             raise self.fail(storage_failure(error, self.directory)) from error
 

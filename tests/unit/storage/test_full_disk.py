@@ -1,6 +1,7 @@
 """A disk without a byte free: what can be undone is, nothing doubtful counts, and what makes room works."""
 
 import errno
+import zlib
 from typing import Any
 
 import pytest
@@ -197,22 +198,29 @@ def test_a_start_removes_deleted_files_before_it_opens_anything(storage: Any) ->
     assert seen == []
 
 
-def test_the_ballast_is_given_up_by_a_start_without_room_and_made_again(storage: Any) -> None:
+def test_the_ballast_is_given_up_by_a_start_without_room_and_takes_back_what_is_left(storage: Any) -> None:
     path = f"{storage.root}/{BALLAST_FILE}"
-    assert keep_ballast(storage.disk, storage.root, 20_000)
-    assert len(storage.disk.content(path)) == 10_000
-    fill(storage, 10_000)
+    assert keep_ballast(storage.disk, storage.root, 40_000, seed=b"")
     storage.kill()
     storage.open()
-    assert storage.disk.exists(path)
-    fill(storage, 20)
-    storage.kill()
-    storage.open()
-    assert not storage.disk.exists(path)
-    assert storage.disk.free_bytes(storage.root) >= 9_000
-    fill(storage, 5_000)
-    assert not keep_ballast(storage.disk, storage.root, 20_000)
-    assert storage.disk.free_bytes(storage.root) == 5_000
+    assert len(storage.disk.content(path)) == 20_000
+    for _ in range(3):
+        fill(storage)
+        storage.kill()
+        storage.open()
+        assert not storage.disk.exists(path)
+        assert not keep_ballast(storage.disk, storage.root, 40_000, seed=b"")
+        assert storage.disk.free_bytes(storage.root) <= 5_000
     make_room(storage)
-    assert keep_ballast(storage.disk, storage.root, 20_000)
-    assert len(storage.disk.content(path)) == 10_000
+    assert keep_ballast(storage.disk, storage.root, 40_000, seed=b"")
+    assert len(storage.disk.content(path)) == 20_000
+
+
+def test_ballasts_can_be_neither_compressed_nor_shared_and_one_of_zeros_is_replaced(storage: Any) -> None:
+    storage.disk.make_dir("/other")
+    storage.disk.open(f"/other/{BALLAST_FILE}", create=True).preallocate(10_000)
+    content = b""
+    for directory in (storage.root, "/other"):
+        assert keep_ballast(storage.disk, directory, 20_000, seed=directory.encode())
+        content += storage.disk.content(f"{directory}/{BALLAST_FILE}")
+    assert len(zlib.compress(content)) >= 20_000
