@@ -36,7 +36,6 @@ from logcluster.core.controller.state import ControllerState, PartitionKey
 from logcluster.core.metadata.records import MetadataRecord, PartitionChangeRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.ids import TopicId
-from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
 from logcluster.model.replica_reports import ReplicaReport
 
@@ -330,8 +329,8 @@ class BulkChanges:
         """A broker is impaired, or its disk has become full or free: move work to where it can be done."""
 
         def begin_step() -> Change:
-            live, rules, name = self.live(), cache(self.rules), self._state.topic_name
-            return lambda one: hand_over(one, live, rules(one.topic_id), is_internal=is_internal(name(one.topic_id)))
+            live, rules = self.live(), cache(self.rules)
+            return lambda one: hand_over(one, live, rules(one.topic_id))
 
         return self._begin(BulkChangePurpose.HAND_OVER, broker_id, BulkChange(self._led_first(broker_id), begin_step))
 

@@ -11,14 +11,14 @@ from logcluster.model.probes import probe
 
 
 def hand_over(
-    partition: PartitionRegistration, live: LiveBrokers, rules: PartitionRules, *, is_internal: bool
+    partition: PartitionRegistration, live: LiveBrokers, rules: PartitionRules
 ) -> PartitionChangeRecord | None:
     """Return the change that lets a partition do without an impaired replica, or without a leader on a full disk."""
     in_sync, leader_id = partition.in_sync_replicas, partition.leader_id
     for broker_id in live.impaired.intersection(in_sync):
         if (record := _without_impaired(partition, broker_id, live, rules)) is not None:
             return record
-    if leader_id not in live.full or is_internal:  # internal topics use the disk's reserve
+    if leader_id not in live.full:
         return None
     able = live.active - live.draining - live.full - live.impaired
     successor = next((member for member in partition.replicas if member in in_sync and member in able), None)

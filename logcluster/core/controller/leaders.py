@@ -27,7 +27,6 @@ from logcluster.model.errors import (
     PreferredLeaderNotAvailable,
     UnknownTopicOrPartition,
 )
-from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
 
 MOVES_AT_ONCE_MAX: Final = 200
@@ -195,11 +194,11 @@ class Leaders:
     def _target(self, partition: PartitionRegistration, live: LiveBrokers) -> int | None:
         """Who should lead: the preferred leader, or where that one cannot, somebody in place of a draining leader.
 
-        Users' topics are led where there is room for records, if there is anywhere.
+        Partitions are led where there is room for records, if there is anywhere.
         """
         willing = live.active - live.draining - live.impaired
         able = [member for member in partition.replicas if member in partition.in_sync_replicas and member in willing]
-        if live.full and not is_internal(self._state.topic_name(partition.topic_id)):
+        if live.full:
             able = [member for member in able if member not in live.full] or able
         if not able or partition.leader_id is None:
             return None

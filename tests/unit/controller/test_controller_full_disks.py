@@ -68,13 +68,13 @@ def test_the_preferred_leader_leads_again_when_it_has_room(bench):
         assert bench.part().leader_id == leader_id
 
 
-def test_the_clusters_own_topics_stay_where_they_are(bench):
+def test_internal_topics_are_led_where_there_is_room_too(bench):
     bench.topic("t")
     state = bench.controller.state
     name = state.topic_name
     state.topic_name = lambda topic_id: "__logcluster-" + name(topic_id)
     bench.beat(0, disk_full=True)
-    assert bench.part().leader_id == 0
+    assert bench.part().leader_id == 1
 
 
 def test_new_replicas_go_where_there_is_room_while_that_is_enough(bench):
