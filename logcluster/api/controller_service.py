@@ -188,6 +188,7 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
         replica_reports=reports_from_pb(request.replica_reports),
         feature_level_max=request.feature_level_max,
         disk_full=request.disk_full,
+        disk_critical=request.disk_critical,
         storage_use={item.topic_prefix: item.size_bytes for item in request.storage_use},
         waiting_use={item.topic_prefix: item.size_bytes for item in request.waiting_use},
         demands_proof_of_nodes=request.demands_proof_of_nodes,

@@ -16,7 +16,6 @@ from logcluster.broker.replication.replica_manager import ReplicaManager, Replic
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.health.evidence import Evidence
-from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.node.environment import Environment
 from logcluster.observability import logs
 from logcluster.rpc.channels import ChannelPool
@@ -138,7 +137,7 @@ class BrokerCore:
             heartbeat_interval_ms=config.broker.heartbeat_interval_ms,
             session_timeout_ms=config.broker.session_timeout_ms,
             failed_replicas=lambda: self.replicas.failed_replicas,
-            is_disk_full=lambda: self.logs.space.room >= DiskSpaceLevel.FULL,
+            disk_room=lambda: self.logs.space.room,
         )
         lifecycle.torn_logs = self.logs.torn.end_offsets
         lifecycle.has_unverified_logs = lambda: bool(self.logs.unverified)

@@ -26,6 +26,7 @@ from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.messages import Voter
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node.broker import BrokerCore
@@ -108,6 +109,7 @@ class NodeQuorum:
         self.raft.on_other_disk = self.changes.replace_soon
         controller.attach(self.raft)
         controller.check_no_older_node = self._check_no_older_node
+        controller.is_disk_critical = lambda: broker.logs.space.measure() >= DiskSpaceLevel.CRITICAL
         controller.evidence, controller.allowance_ms = broker.evidence, broker.lifecycle.pauses.allowance_ms
         environment.settings.watch(partial(_controller_config, environment), controller.reconfigure)
 

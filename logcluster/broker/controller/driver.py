@@ -35,6 +35,7 @@ from logcluster.broker.metadata.shared_images import SharedImages
 from logcluster.broker.raft.ports import CommittedEntry, Leadership, Remainder, begin
 from logcluster.core.controller.controller import Controller, ControllerConfig
 from logcluster.core.controller.creation import partitions_wanted
+from logcluster.core.controller.full_disks import check_metadata_room
 from logcluster.core.controller.requests import (
     CreateTopics,
     FenceBroker,
@@ -124,6 +125,8 @@ class ControllerDriver:
         """What the nodes report about each other; the node keeps it current."""
         self.allowance_ms: Callable[[], int] = int
         """See `PauseDetector.allowance_ms`."""
+        self.is_disk_critical: Callable[[], bool] = lambda: False
+        """Whether half of the reserve of this node's disk is used."""
         self.check_no_older_node: Callable[[MetadataImage], Awaitable[None]] | None = None
         """Awaited before older metadata is migrated. Its error stops the node."""
         self.on_active_tick: Callable[[], None] = lambda: None
@@ -330,7 +333,7 @@ class ControllerDriver:
 
         Raises:
             NotController: this node is not the active controller; definite.
-            Overloaded: too many requests wait; definite.
+            Overloaded: too many requests wait, or a voter's disk has no room for the change; definite.
             Disconnected: leadership was lost meanwhile; the outcome is unknown.
             LogClusterError: the request is refused; definite.
         Cancellation: the request may still take effect.
@@ -367,10 +370,24 @@ class ControllerDriver:
     def _take_step(self, active: ActiveTerm, request: Request) -> tuple[Result, asyncio.Future[Response]]:
         index = self._quorum.last_log_index + 1
         result = active.controller.handle(request, now_ms=self._clock.monotonic_ms(), index=index)
+        self._check_room(active, request, result)
         committed = self._commit(active, result, index, reason=reason_of(request))
         if isinstance(request, RegisterBroker):
             self._drop_older_feed(active, request.broker_id)
         return result, committed
+
+    def _check_room(self, active: ActiveTerm, request: Request, result: Result) -> None:
+        if not result.records:
+            return
+        sessions, now_ms = active.controller.sessions, self._clock.monotonic_ms()
+
+        def is_critical(node_id: int) -> bool:
+            if node_id == self.node_id:
+                return self.is_disk_critical()
+            session = sessions.get(node_id)
+            return session is not None and session.is_disk_critical and sessions.is_live(node_id, now_ms=now_ms)
+
+        check_metadata_room(request, active.controller.image, lambda: list(filter(is_critical, self.voter_ids)))
 
     async def _go_on(
         self,
@@ -414,6 +431,7 @@ class ControllerDriver:
         )
         if self._active is not active:
             raise self._not_controller()
+        self._check_room(active, request, entry.topics.result)
         index = self._quorum.last_log_index + 1
         return await self._commit(active, entry.topics.result, index, reason="", prepared=entry)
 

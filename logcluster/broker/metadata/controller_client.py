@@ -15,6 +15,7 @@ from typing import Final, Protocol, TypeVar
 import grpc
 
 from logcluster.model.backoff import Backoff
+from logcluster.model.disk_space_level import RESERVE_LIMIT
 from logcluster.model.errors import (
     BrokerNotAvailable,
     Disconnected,
@@ -317,5 +318,5 @@ class ControllerClient:
 
 def _may_retry(error: LogClusterError, *, retry_unknown: bool) -> bool:
     if isinstance(error, NotController | BrokerNotAvailable | Overloaded):
-        return True
+        return error.facts.get("limit") != RESERVE_LIMIT
     return retry_unknown and isinstance(error, Disconnected | RequestTimedOut)

@@ -22,6 +22,7 @@ from logcluster.broker.metadata.loader import RECORDS_PER_TURN, MetadataLoader
 from logcluster.broker.metadata.older_nodes import level_refusal
 from logcluster.broker.metadata.pauses import PAUSE_MS_MIN, PauseDetector
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import (
     Disconnected,
     DuplicateBrokerRegistration,
@@ -94,7 +95,7 @@ class BrokerLifecycle:
         on_fatal: called when this broker cannot join the cluster or cannot continue; the node should stop.
         failed_replicas: returns the replicas whose log is damaged, with their leader epochs, for every heartbeat. Call
             `heartbeat_soon` when they change.
-        is_disk_full: whether other brokers should lead user topics. Call `heartbeat_soon` when it changes.
+        disk_room: the level of this broker's disk. Call `heartbeat_soon` when it changes.
     """
 
     def __init__(
@@ -107,7 +108,7 @@ class BrokerLifecycle:
         clock: Clock,
         on_fatal: Callable[[BaseException], None],
         failed_replicas: Callable[[], Mapping[TopicIdPartition, int]] = dict,
-        is_disk_full: Callable[[], bool] = lambda: False,
+        disk_room: Callable[[], DiskSpaceLevel] = lambda: DiskSpaceLevel.PLENTY,
         heartbeat_interval_ms: int = 200,
         session_timeout_ms: int = 1_500,
     ) -> None:
@@ -140,7 +141,7 @@ class BrokerLifecycle:
         self._clock = clock
         self._on_fatal = on_fatal
         self._failed_replicas = failed_replicas
-        self._is_disk_full = is_disk_full
+        self._disk_room = disk_room
         self._heartbeat_interval_ms = heartbeat_interval_ms
         self._session_timeout_ms = session_timeout_ms
         self._is_log_directory_failed = False
@@ -453,7 +454,8 @@ class BrokerLifecycle:
                 has_unverified_logs=self.has_unverified_logs(),
                 replica_reports=reports_to_pb(self.replica_reports(self._sequence == first_sequence)),
                 feature_level_max=self._identity.feature_level_max,
-                disk_full=self._is_disk_full(),
+                disk_full=self._disk_room() >= DiskSpaceLevel.FULL,
+                disk_critical=self._disk_room() >= DiskSpaceLevel.CRITICAL,
                 storage_use=_storage_use(self.storage_use()),
                 waiting_use=_storage_use(self.waiting_use()),
                 takes_snapshot_parts=True,  # or a controller of 0.14.0 would send a snapshot as one message

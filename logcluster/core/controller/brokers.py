@@ -175,6 +175,7 @@ class Brokers:
         session.feature_level_max = request.feature_level_max
         session.demands_proof_of_nodes = request.demands_proof_of_nodes
         session.lacks_object_store = request.lacks_object_store
+        session.is_disk_critical = request.disk_critical
         self._sessions.machines[request.broker_id] = request.machine
         session.is_failed = session.is_failed or request.log_directory_failed
         self._sessions.storage.note(

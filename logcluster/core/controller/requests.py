@@ -83,6 +83,7 @@ class Heartbeat:
     """Some of the logs that the broker has to report; see `log_reports`."""
     feature_level_max: int = FEATURE_LEVEL_MAX
     disk_full: bool = False
+    disk_critical: bool = False
     storage_use: Mapping[str, int] = field(default_factory=dict)
     """What the partitions take that the broker leads, by topic prefix; see `core.rights.storage`."""
     waiting_use: Mapping[str, int] = field(default_factory=dict)

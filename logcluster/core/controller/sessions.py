@@ -40,6 +40,8 @@ class Session:
     """Index of the entry by which its controlled shutdown began."""
     is_failed: bool = False
     """It said that its log directory failed."""
+    is_disk_critical: bool = False
+    """It said that half of its disk's reserve is used."""
     feature_level_max: int = 1
     """The newest feature level that its program knows."""
     demands_proof_of_nodes: bool = False

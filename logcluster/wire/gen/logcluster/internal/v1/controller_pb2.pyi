@@ -390,6 +390,7 @@ class BrokerSessionRequest(_message.Message):
     FAILED_REPLICAS_FIELD_NUMBER: _builtins.int
     FEATURE_LEVEL_MAX_FIELD_NUMBER: _builtins.int
     DISK_FULL_FIELD_NUMBER: _builtins.int
+    DISK_CRITICAL_FIELD_NUMBER: _builtins.int
     TAKES_SNAPSHOT_PARTS_FIELD_NUMBER: _builtins.int
     STORAGE_USE_FIELD_NUMBER: _builtins.int
     WAITING_USE_FIELD_NUMBER: _builtins.int
@@ -417,8 +418,10 @@ class BrokerSessionRequest(_message.Message):
     """As in the registration."""
     disk_full: _builtins.bool
     """True if the broker's disk has no space for records from producers. Other brokers should lead
-    user topics where possible.
+    its partitions where possible.
     """
+    disk_critical: _builtins.bool
+    """True if half of the disk's reserve is used. If the broker is a voter, clients must not add metadata."""
     takes_snapshot_parts: _builtins.bool
     """Always true. Without it, a controller of 0.14.0 sends a snapshot as one message."""
     demands_proof_of_nodes: _builtins.bool
@@ -476,6 +479,7 @@ class BrokerSessionRequest(_message.Message):
         failed_replicas: _abc.Iterable[Global___FailedReplica] | None = ...,
         feature_level_max: _builtins.int = ...,
         disk_full: _builtins.bool = ...,
+        disk_critical: _builtins.bool = ...,
         takes_snapshot_parts: _builtins.bool = ...,
         storage_use: _abc.Iterable[Global___StorageUse] | None = ...,
         waiting_use: _abc.Iterable[Global___StorageUse] | None = ...,
@@ -490,7 +494,7 @@ class BrokerSessionRequest(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "external", b"external", "has_unverified_logs", b"has_unverified_logs"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "has_unverified_logs", b"has_unverified_logs", "lacks_object_store", b"lacks_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "padding", b"padding", "replica_reports", b"replica_reports", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "torn_logs", b"torn_logs", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_critical", b"disk_critical", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "has_unverified_logs", b"has_unverified_logs", "lacks_object_store", b"lacks_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "padding", b"padding", "replica_reports", b"replica_reports", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "torn_logs", b"torn_logs", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__has_unverified_logs: _TypeAlias = _typing.Literal["has_unverified_logs"]  # noqa: Y015
     _WhichOneofArgType__has_unverified_logs: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs"]  # noqa: Y015

@@ -36,8 +36,8 @@ class ReplicateRequest(_message.Message):
     """Additional record bytes that the leader may send."""
     disk_room: _builtins.int
     """The follower's disk space level, sent when it changes: 0 is normal, 1 is low, 2 is no space for
-    records from producers, and 3 is no space for any records of user topics. The leader must not
-    send batches for which there is no space.
+    records from producers, and 3 is no space for any records of user topics. 4 and 5 mean the same
+    as 2 and 3 for internal topics. The leader must not send batches for which there is no space.
     """
     @_builtins.property
     def hello(self) -> Global___ReplicaHello:
