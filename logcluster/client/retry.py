@@ -110,6 +110,7 @@ async def retry[Result](
     deadline_ms = clock.monotonic_ms() + timeout_ms
     attempt = 0
     has_stood_still = False
+    refusal: LogClusterError | None = None
     while True:
         attempt += 1
         started_ms = clock.monotonic_ms()
@@ -126,7 +127,12 @@ async def retry[Result](
                 has_stood_still = True
             delay_ms = max(policy.delay_ms(attempt, generator), retry_after_ms(error))
             if not is_worth_it(error) or clock.monotonic_ms() + delay_ms >= deadline_ms:
+                if refusal is not None and left_ms <= policy.backoff_ms_max and isinstance(error, RequestTimedOut):
+                    # This attempt had too little time to be refused too, and its error would hide the reason.
+                    message = f"{error.message}; the previous attempt failed: {refusal.message}"
+                    raise RequestTimedOut(message, hint=refusal.hint, **error.facts) from error
                 raise
+            refusal = error.with_traceback(None) if error.definite else None
         started_ms = clock.monotonic_ms()
         await clock.sleep_ms(delay_ms)
         late_ms = clock.monotonic_ms() - started_ms - delay_ms

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from logcluster.client.retry import RetryPolicy, retry
-from logcluster.model.errors import Disconnected, RequestTimedOut
+from logcluster.model.errors import CoordinatorNotAvailable, Disconnected, RequestTimedOut
 
 
 class Broker:
@@ -78,3 +78,15 @@ async def test_a_deadline_that_was_waited_for_is_raised_and_so_is_one_that_never
     with pytest.raises(RequestTimedOut):
         await broker.ask()
     assert len(broker.asked) == 2
+
+
+async def test_a_last_attempt_without_time_does_not_hide_the_refusals_before_it() -> None:
+    clock = Broker(silent=0)
+
+    async def attempt(left_ms: int) -> None:
+        clock.ms += min(left_ms, 100)
+        raise RequestTimedOut if left_ms <= 100 else CoordinatorNotAvailable("the disk is full")
+
+    policy = RetryPolicy(backoff_ms=1)
+    with pytest.raises(RequestTimedOut, match="the previous attempt failed: the disk is full"):
+        await retry(attempt, clock=clock, generator=random.Random(1), policy=policy, timeout_ms=150)
