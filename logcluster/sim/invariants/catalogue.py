@@ -87,7 +87,7 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         "coordinator-store-mismatch": "a broker's stored group state equals the result of replaying the log",
         "queue-went-back": "a record that a queue has stored as finished stays finished and is not delivered again",
         "queue-key-order": "in a queue ordered by key, at most one record per key is held by a worker",
-        "reserve-taken": "no log of a user topic grows into the broker's reserved disk space",
+        "reserve-taken": "no user topic grows into the disk's reserve, and no internal topic into its last quarter",
         "turn-too-long": "no turn of a broker's event loop does more than a bounded amount of work",
         "core-check": "every component's internal consistency check passes",
         "replicas-differ-at-rest": (

@@ -1,4 +1,4 @@
-"""Checks that user records leave the reserved disk space free for other writes, such as transaction markers."""
+"""Checks that records leave their share of the reserved disk space free for more important writes."""
 
 from __future__ import annotations
 
@@ -18,9 +18,12 @@ class DiskSpace:
     def on_growth(self, watch: Watch, partition: Partition, seen: Seen) -> None:
         """A log has grown within this event, before and after which the broker knew what its disk has room for."""
         room = min(watch.room, watch.node.logs.space.room)
-        limit = DiskSpaceLevel.FULL if partition.leader is not None else DiskSpaceLevel.NONE
+        if is_internal(partition.topic):
+            limit = DiskSpaceLevel.EXHAUSTED
+        else:
+            limit = DiskSpaceLevel.FULL if partition.leader is not None else DiskSpaceLevel.NONE
         is_emptied = partition.log.log_start_offset == partition.log.log_end_offset  # to begin at a later offset
-        if room < limit or is_emptied or is_internal(partition.topic):
+        if room < limit or is_emptied:
             return
         if _has_records(seen):
             self._context.report(
