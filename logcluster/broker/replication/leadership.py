@@ -619,8 +619,10 @@ class Leadership(Role[int]):
 
     def on_replica_room(self, follower_id: int, room: DiskSpaceLevel) -> None:
         """A follower said what its disk has room for."""
-        if self.replica.space is not None:
-            self.state.on_replica_room(follower_id, room.for_topic(is_internal=self.replica.is_internal))
+        state, is_internal = self.state, self.replica.is_internal
+        room = room.for_topic(is_internal=is_internal)
+        if not is_internal or room is not DiskSpaceLevel.PLENTY or state.has_any_follower_short_of_room():
+            state.on_replica_room(follower_id, room)
             self._host.request_isr_change(self)
 
     def on_held_back(self) -> None:
