@@ -1,7 +1,8 @@
-"""The levels of free disk space that brokers report to one another and to the controller."""
+"""The levels of free disk space that brokers report to one another and to the controller, and their errors."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import IntEnum
 from typing import Final
 
@@ -34,6 +35,13 @@ class DiskSpaceLevel(IntEnum):
         if self < DiskSpaceLevel.CRITICAL:
             return DiskSpaceLevel.PLENTY
         return DiskSpaceLevel.FULL if self is DiskSpaceLevel.CRITICAL else DiskSpaceLevel.NONE
+
+
+def disk_full(broker_ids: Sequence[int]) -> DiskFull:
+    """The error that says whose disks have no room for more records."""
+    names = ", ".join(map(str, broker_ids))
+    what = f"disk of broker {names} is" if len(broker_ids) == 1 else f"disks of brokers {names} are"
+    return DiskFull(f"the {what} full", broker_id=names)
 
 
 def change_refused(error: DiskFull) -> Overloaded:

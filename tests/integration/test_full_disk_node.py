@@ -118,6 +118,27 @@ async def test_a_full_node_goes_on_and_takes_records_again_when_there_is_room(co
             await producer.send("second", b"taken")
 
 
+@pytest.mark.timeout(180)
+async def test_a_compacted_topic_that_has_filled_the_disk_makes_room_by_itself(config: NodeConfig) -> None:
+    """Its latest values need more than the reserve, and with the default `segment.bytes` they would share a segment."""
+    async with running(config) as (node, client):
+        settings = {"cleanup.policy": "compact", "min.compaction.lag.ms": "3600000"}
+        await client.admin.create_topic("state", partitions=1, config=settings)
+        newest: dict[bytes | None, int] = {}
+        with pytest.raises(logcluster.DiskFull):
+            async with client.producer(compression="none") as producer:
+                for number in range(1_000):
+                    key = b"%d" % (number % 50)
+                    newest[key] = (await producer.send("state", VALUE, key=key)).offset
+        assert len(newest) * len(VALUE) > node.logs.space.free_bytes
+        await client.admin.alter_topic("state", {"min.compaction.lag.ms": "0"})
+        await eventually(lambda: node.logs.space.room is DiskSpaceLevel.PLENTY, timeout_ms=60_000)
+        async with client.consumer("state", start="earliest", until="end") as consumer:
+            assert {record.key: record.offset async for record in consumer} == newest
+        async with client.producer() as producer:
+            await producer.send("state", b"after", key=b"0")
+
+
 @pytest.mark.long
 async def test_a_controller_without_broker_keeps_room_for_its_next_start(config: NodeConfig, disk: Path) -> None:
     controller = msgspec.structs.replace(config, node=msgspec.structs.replace(config.node, roles=["controller"]))

@@ -32,9 +32,9 @@ from logcluster.broker.replication.role import Role
 from logcluster.broker.replication.transactions import LedTransactions
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.in_sync import LeaderSettings
-from logcluster.core.replication.leader import LeaderState, disk_full
+from logcluster.core.replication.leader import LeaderState
 from logcluster.core.replication.producer_state import advance_sequence
-from logcluster.model.disk_space_level import DiskSpaceLevel
+from logcluster.model.disk_space_level import DiskSpaceLevel, disk_full
 from logcluster.model.errors import (
     ConcurrentTransactions,
     CorruptLog,

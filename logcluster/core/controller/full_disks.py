@@ -21,8 +21,7 @@ from logcluster.core.controller.requests import (
 from logcluster.core.controller.rights_requests import AddAccessKey, AlterQuotas, CreateAcls, CreateUser, ImportRights
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.core.replication.leader import disk_full
-from logcluster.model.disk_space_level import RESERVE_LIMIT, change_refused
+from logcluster.model.disk_space_level import RESERVE_LIMIT, change_refused, disk_full
 from logcluster.model.internal_topics import is_internal
 
 _RETENTION_FIELDS: Final = (

@@ -33,9 +33,8 @@ from logcluster.core.replication.in_sync import (
     ProposalKind,
     ReplicaProgress,
 )
-from logcluster.model.disk_space_level import DiskSpaceLevel
+from logcluster.model.disk_space_level import DiskSpaceLevel, disk_full
 from logcluster.model.errors import (
-    DiskFull,
     IneligibleReplica,
     LogClusterError,
     NotController,
@@ -632,10 +631,3 @@ class LeaderState:
             f"hw={self.high_watermark} end={self.reported_offset}/{self.log_end_offset} "
             f"isr={self.in_sync_replicas} [{remotes}]{pending}{doubt}"
         )
-
-
-def disk_full(broker_ids: Sequence[int]) -> DiskFull:
-    """The error that says whose disks have no room for more records."""
-    names = ", ".join(map(str, broker_ids))
-    what = f"disk of broker {names} is" if len(broker_ids) == 1 else f"disks of brokers {names} are"
-    return DiskFull(f"the {what} full", broker_id=names)
