@@ -37,7 +37,7 @@ from logcluster.storage.log_files import LogFiles
 from logcluster.storage.log_flush import PendingFlush
 from logcluster.storage.log_health import LogHealth, out_of_range, storage_failure
 from logcluster.storage.log_history import LogHistory
-from logcluster.storage.log_reader import LogReader
+from logcluster.storage.log_reader import NOT_THE_DISK, LogReader
 from logcluster.storage.log_retention import DeletedSegment, Release, count_deletable, must_roll
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.recovery import LogRecovery, RecoveredLog, RecoveryContext
@@ -676,7 +676,7 @@ class PartitionLog:
         return last.next_offset
 
     def close_active_segment(self) -> None:
-        """Start a new segment, unless the active one is empty or the disk has no room for another file.
+        """Start a new segment, unless the active one is empty or there is no room or descriptor for another file.
 
         Raises: StorageFailure, as `append`.
         """
@@ -686,7 +686,7 @@ class PartitionLog:
             try:
                 self._roll(active)
             except OSError as error:
-                if not is_disk_full(error):
+                if not is_disk_full(error) and error.errno not in NOT_THE_DISK:
                     raise self._health.disk_failed(error) from error
 
     def _roll_for_retention(self, active: Segment) -> None:

@@ -45,6 +45,9 @@ log = get_logger("replicas")
 shard_log = get_logger("coordinators")
 
 URGENT_INTERVAL_MS: Final = 250
+URGENT_LOGS_PER_TURN: Final = 20
+URGENT_PAUSE_MS: Final = 10
+"""Thousands of logs, each of which may start a new segment, must not occupy the event loop."""
 GROWING_DIRTY_RATIO_MIN: Final = 0.1
 GROWING_DIRTY_RESERVE_SHARE: Final = 1024
 """On a full disk, a log that still grows waits for that ratio and this share of the reserve, or it would never rest."""
@@ -170,7 +173,9 @@ class Compactor:
         """Compact every partition for which it is worth a pass now."""
         now_ms = self._clock.monotonic_ms()
         self._rests = {key: rest for key, rest in self._rests.items() if rest.until_ms > now_ms}
-        for partition in [one for one in self._hosted if one.replica.config.is_compacted]:
+        for count, partition in enumerate([one for one in self._hosted if one.replica.config.is_compacted], 1):
+            if self._is_urgent and count % URGENT_LOGS_PER_TURN == 0:
+                await self._clock.sleep_ms(URGENT_PAUSE_MS)
             if self._log_manager.failure is not None or not self.may_delete() or time_gap(self._clock):
                 return
             try:

@@ -403,3 +403,13 @@ async def test_a_full_disk_sheds_the_expired_tombstones_that_a_coordinator_has_r
     await compact_in_rounds(host)
     assert ((b"key-0", None) in values(host)) is is_kept
     assert len(values(host)) == 2 + is_kept
+
+
+async def test_the_urgent_check_of_many_logs_pauses() -> None:
+    host = Host("compact")
+    host.leave(450_000, DiskSpaceLevel.FULL)
+    await compact_in_rounds(host)
+    host.partitions *= 200
+    began_ms = host.clock.slept_ms
+    await host.compactor.compact_all()
+    assert host.clock.slept_ms - began_ms == 100
