@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -67,3 +69,32 @@ def test_the_quorums_store_opens_on_a_disk_without_a_byte_free(disk: Path) -> No
     assert manager.space.measure() is DiskSpaceLevel.PLENTY
     assert manager.keep_ballast()
     manager.close(clean=False)
+
+
+RUN_AND_CRASH = """
+import os, sys
+from pathlib import Path
+from logcluster.storage.kv_store import Batch, RocksKeyValueStore
+from logcluster.storage.log_manager import LogManager
+from logcluster.storage.posix_filesystem import PosixFilesystem
+
+manager = LogManager.open(PosixFilesystem(), sys.argv[1], cluster_id="c", node_id=1, new_directory_id=lambda: b"d" * 16)
+manager.space.set_reserve(32 << 20)
+stores = [RocksKeyValueStore(Path(sys.argv[1], name)) for name in ("quorum", "coordinators")]
+for store in stores:
+    batch = Batch()
+    batch.put(os.urandom(16), os.urandom(10_000))
+    store.write(batch, sync=True)
+manager.keep_ballast()
+os._exit(0)
+"""
+
+
+@pytest.mark.medium
+def test_the_stores_open_several_times_although_every_free_byte_is_taken_after_each_crash(disk: Path) -> None:
+    for number in range(4):
+        done = subprocess.run(
+            [sys.executable, "-c", RUN_AND_CRASH, disk / "data"], capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, f"start {number}: {done.stderr}"
+        take_space(disk, leave_bytes=0)
