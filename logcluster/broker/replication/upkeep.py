@@ -59,6 +59,8 @@ LOG_START_RETRY_MS: Final = 500
 """A checkpoint is skipped if any log is truncated meanwhile."""
 EARLY_RETENTION_MS: Final = 2_000
 """So often retention runs while the disk is short of room."""
+EARLY_BALLAST_RESERVES: Final = 8
+"""A disk with less free could fill before the first checkpoint, and the ballast would then come out of the reserve."""
 APPEND_TIMES_BYTES_PER_MS: Final = 100
 """A larger file of append times is written less often."""
 
@@ -296,6 +298,8 @@ class ReplicaUpkeep:
             return
         self._next_space_ms = now_ms + SPACE_CHECK_MS
         if space.measure() is DiskSpaceLevel.PLENTY:
+            if space.free_bytes < EARLY_BALLAST_RESERVES * space.reserve_bytes:
+                await self._keep_ballast()
             return
         if now_ms >= self._next_early_retention_ms:
             self._next_early_retention_ms = now_ms + EARLY_RETENTION_MS

@@ -11,7 +11,8 @@ import pytest
 
 from logcluster.broker.replication import upkeep
 from logcluster.broker.replication.upkeep import EPOCHS_PAUSE_MS, ROLE_CHANGES_MANY, ReplicaUpkeep, UpkeepSettings
-from logcluster.storage.disk_space import DiskSpaceLevel
+from logcluster.sim.disk import SimulatedDisk
+from logcluster.storage.disk_space import DiskSpace
 
 
 class Clock:
@@ -36,7 +37,7 @@ class Disk:
 def make(**parts: Any) -> ReplicaUpkeep:
     """One that hosts nothing, on a disk with room; it works for a second once it runs."""
     log_manager: Any = SimpleNamespace(journal=None,
-        failure=None, space=SimpleNamespace(room=DiskSpaceLevel.PLENTY, measure=lambda: DiskSpaceLevel.PLENTY),
+        failure=None, space=DiskSpace(SimulatedDisk(), "/"),
         collect_trash=list, keep_ballast=lambda: True,
     )  # fmt: skip
     hosted: Any = []
