@@ -56,6 +56,7 @@ MODULES: Final = (
     "logcluster/rpc/large_requests.py",
     "logcluster/runtime/failpoints.py",
     "logcluster/runtime/turn_end.py",
+    "logcluster/storage/file_cache.py",
     "logcluster/storage/indexes.py",
     "logcluster/storage/log.py",
     "logcluster/storage/log_retention.py",

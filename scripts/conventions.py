@@ -157,6 +157,7 @@ ADAPTERS: Final[dict[str, tuple[str, ...]]] = {
         "runtime/threads.py",
         "runtime/exits.py",
         "runtime/stall_detector.py",
+        "storage/file_cache.py",
         "storage/first_segment.py",
         "storage/journal/writer.py",
         "storage/log_files.py",

@@ -92,6 +92,9 @@ class NodeSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     core."""
     process: Annotated[int, Meta(ge=0, lt=PROCESSES_MAX)] | None = None
     """Run only this one of the `node.processes`, counted from 0. If unset, all of them are started."""
+    memory_bytes: Annotated[int, Meta(ge=0)] = 0
+    """Memory for each process of this node. The caches, and the memory pools that are not set, scale with it. 0 means
+    the process's share of the limit of its container or systemd unit, or 2 GiB if there is no limit."""
     event_loop: Literal["asyncio", "uvloop", "auto"] = "asyncio"
     """Event loop implementation. `uvloop` requires `logcluster[uvloop]` and saves up to a sixth of the CPU time, most
     with `flush.mode=sync` and the compiled build. `auto` uses uvloop if it is installed."""
@@ -124,7 +127,7 @@ class ListenersSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown
     """Port for the HTTP APIs of Amazon SQS and Alibaba Cloud MNS, usually 9324. 0 disables the listener."""
     connections_max: Dynamic[Annotated[int, Meta(ge=1, le=100_000)]] = CLIENT_CONNECTIONS_MAX
     """Maximum number of client connections on each of the lane, gRPC, Kafka and AMQP ports. Connections from other
-    nodes do not count. The node lowers the value if its open-file limit is too low. A dynamic value does not apply to
+    nodes do not count. All ports also share what the open-file limit leaves. A dynamic value does not apply to
     the gRPC port."""
     request_bytes_max: Dynamic[Annotated[int, Meta(ge=1 << 20)]] = REQUEST_BYTES_DEFAULT
     """Memory for large requests, shared by all clients of the lane, gRPC, Kafka and AMQP ports."""
@@ -488,7 +491,7 @@ class MqttSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """Replication factor of the internal topics for sessions and retained messages, applied when they are created. It
     is reduced to the number of brokers in a smaller cluster."""
     connections_max: Dynamic[Annotated[int, Meta(ge=1, le=1_000_000)]] = 20_000
-    """Maximum number of MQTT connections to one broker. The node lowers the value if its open-file limit is too low."""
+    """Maximum number of MQTT connections to one broker. All ports also share what the open-file limit leaves."""
     packet_bytes_max: Dynamic[Annotated[int, Meta(ge=1_024, le=4 * MIB)]] = MIB
     """Largest packet that a client may send. A change applies to new connections."""
     receive_max: Dynamic[Annotated[int, Meta(ge=1, le=65_535)]] = 1_024
@@ -518,8 +521,8 @@ class SqsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """The listener for the SQS and MNS APIs, which `listeners.sqs_port` enables."""
 
     connections_max: Dynamic[Annotated[int, Meta(ge=1, le=1_000_000)]] = 10_000
-    """Maximum number of connections to one broker's SQS port. Each waiting long poll takes one. The node lowers the
-    value if its open-file limit is too low."""
+    """Maximum number of connections to one broker's SQS port. Each waiting long poll takes one. All ports also share
+    what the open-file limit leaves."""
 
 
 class KafkaSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
