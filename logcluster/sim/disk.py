@@ -5,7 +5,7 @@ and volatile names. `crash(power_loss=True)` keeps a seeded subset of a file's u
 of a directory's unsynced renames. Some kept writes are torn: any of their sectors may be missing, and read as zeros
 where the file grew. A caller therefore survives only if it relies on nothing beyond what `storage.filesystem`
 guarantees. As on Linux, a failed sync drops the data that it should have made durable, which exposes callers that
-retry.
+retry, and the error of a failed write-back is forgotten as soon as nothing refers to the file.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from __future__ import annotations
 import errno
 import os
 import random
+from collections import Counter
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -20,7 +21,8 @@ from itertools import pairwise
 
 from logcluster.sim.clock import EPOCH_MS
 from logcluster.storage.checkpoints import FILE_NAME_LENGTH_MAX
-from logcluster.storage.filesystem import Data
+from logcluster.storage.exhaustion import final_error
+from logcluster.storage.filesystem import Data, File
 
 SECTOR_SIZE_BYTES = 512
 TEAR_PROBABILITY_DEFAULT = 0.3
@@ -158,20 +160,53 @@ class _Fault:
     count: int
 
 
+@dataclass(slots=True)
+class _WriteError:
+    """A failed write-back. Every handle that is open gets it once; a new handle only if no sync has received it."""
+
+    is_seen: bool = False
+
+
+class _Held:
+    """A descriptor, a reference to a file, or both."""
+
+    __slots__ = ("_descriptors", "_disk", "_incarnation", "_is_open", "_node")
+
+    def __init__(self, disk: SimulatedDisk, node: _FileNode | None, *, descriptors: int) -> None:
+        self._disk, self._node, self._descriptors = disk, node, descriptors
+        self._incarnation = disk.incarnation
+        self._is_open = True
+        disk.count_held(node, descriptors, 1)
+
+    @property
+    def is_valid(self) -> bool:
+        return self._is_open and self._incarnation == self._disk.incarnation
+
+    def close(self) -> None:
+        if self.is_valid:
+            self._disk.count_held(self._node, self._descriptors, -1)
+        self._is_open = False
+
+
 class SimulatedFile:
     """A handle to a simulated file. A crash of the disk invalidates it."""
 
-    __slots__ = ("_disk", "_incarnation", "_node", "_open", "path")
+    __slots__ = ("_disk", "_held", "_known_error", "_node", "path")
 
     def __init__(self, disk: SimulatedDisk, path: str, node: _FileNode) -> None:
         self.path = path
         self._disk = disk
         self._node = node
-        self._incarnation = disk.incarnation
-        self._open = True
+        self._held = _Held(disk, node, descriptors=1)
+        error = disk.write_errors.get(node)
+        self._known_error = error if error is not None and error.is_seen else None
+
+    def pin(self) -> _Held:
+        """See `SystemFilesystem.pin`."""
+        return _Held(self._disk, self._node, descriptors=0)
 
     def _use(self, operation: str) -> None:
-        if not self._open or self._incarnation != self._disk.incarnation:
+        if not self._held.is_valid:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF), self.path)
         self._disk.check_fault(operation, self.path)
 
@@ -204,7 +239,11 @@ class SimulatedFile:
         except OSError as error:
             if error.errno != errno.EBADF:
                 self._node.pending.clear()
-            raise
+            raise final_error(error) from None
+        write_error = self._disk.write_errors.get(self._node)
+        if write_error is not None and write_error is not self._known_error:
+            self._known_error, write_error.is_seen = write_error, True
+            raise OSError(errno.EIO, os.strerror(errno.EIO), self.path)
         if self._node.pending:
             self._disk.before_change("sync", self.path)
         self._node.sync()
@@ -223,7 +262,7 @@ class SimulatedFile:
         return len(self._node.volatile)
 
     def close(self) -> None:
-        self._open = False
+        self._held.close()
 
 
 class SimulatedLock:
@@ -259,6 +298,7 @@ class SimulatedDisk:
     Attributes:
         before_change: called with the name and path of each operation that is about to change contents or names, or to
             make a change durable. It may raise to prevent the operation.
+        descriptors_max: the number of descriptors beyond which an operation that needs one fails with EMFILE.
         now_ms: the wall clock of the machine.
         tear_probability: the probability that an unsynced write which survives a power loss is only partly kept.
     """
@@ -269,6 +309,10 @@ class SimulatedDisk:
         self.tear_probability = TEAR_PROBABILITY_DEFAULT
         self.before_change: Callable[[str, str], None] = lambda _operation, _path: None
         self.incarnation = 0
+        self.descriptors_max: int | None = None
+        self.descriptor_count = 0
+        self.write_errors: dict[_FileNode, _WriteError] = {}
+        self._references: Counter[_FileNode] = Counter()
         self.locks: dict[str, SimulatedLock] = {}
         self.counters = DiskCounters()
         self._boots = 1
@@ -279,6 +323,7 @@ class SimulatedDisk:
 
     def open(self, path: str, *, create: bool = False) -> SimulatedFile:
         self.check_fault("open", path)
+        self._need_descriptor(path)
         directory, name = self._parent(path)
         node = directory.volatile.get(name)
         if node is None:
@@ -292,6 +337,13 @@ class SimulatedDisk:
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), path)
         return SimulatedFile(self, path, node)
 
+    def pin(self, file: File) -> _Held | None:
+        return file.pin() if isinstance(file, SimulatedFile) else None
+
+    def spare_descriptor(self) -> _Held:
+        self._need_descriptor(os.devnull)
+        return _Held(self, None, descriptors=1)
+
     def exists(self, path: str) -> bool:
         return self._find(path) is not None
 
@@ -299,6 +351,7 @@ class SimulatedDisk:
         return isinstance(self._find(path), _DirectoryNode)
 
     def list(self, path: str) -> list[str]:
+        self._need_descriptor(path)
         return sorted(self._directory(path).volatile)
 
     def make_dir(self, path: str) -> None:
@@ -345,6 +398,7 @@ class SimulatedDisk:
         self.check_fault("remove", path)
         if not self.exists(path):
             return
+        self._need_descriptor(path)
         directory, name = self._parent(path)
         self.before_change("remove_tree", path)
         directory.change({name: None})
@@ -357,6 +411,7 @@ class SimulatedDisk:
 
     def sync_dir(self, path: str) -> None:
         self.check_fault("sync_dir", path)
+        self._need_descriptor(path)
         directory = self._directory(path)
         if directory.pending:
             self.before_change("sync_dir", path)
@@ -391,9 +446,12 @@ class SimulatedDisk:
         """End the node: every handle and lock dies; with `power_loss`, unsynced changes survive only by luck."""
         self.incarnation += 1
         self.locks.clear()
+        self.descriptor_count = 0
+        self._references.clear()
         self._faults.clear()
         if power_loss:
             self._boots += 1
+            self.write_errors.clear()
             self._root.lose_power(rng, self.tear_probability)
 
     def snapshot(self) -> SimulatedDisk:
@@ -413,6 +471,29 @@ class SimulatedDisk:
         Names: open, read, write, sync, sync_dir, truncate, preallocate, size, rename, remove, make_dir.
         """
         self._faults.append(_Fault(operation, error_number, path_contains, count))
+
+    def fail_write_back(self, path: str) -> None:
+        """Let the kernel fail to write a file's unsynced changes in the background. They stay visible for now."""
+        node = self._file(path)
+        node.pending.clear()
+        self.write_errors[node] = _WriteError()
+        self.count_held(node, 0, 0)
+
+    def count_held(self, node: _FileNode | None, descriptors: int, change: int) -> None:
+        """Count descriptors and references to a file. For handles of this disk."""
+        self.descriptor_count += change * descriptors
+        if node is not None:
+            self._references[node] += change
+            if not self._references[node]:
+                del self._references[node]
+                if self.write_errors.pop(node, None) is not None:  # the kernel drops the inode and its pages
+                    node.volatile = bytearray(node.durable)
+                    for operation in node.pending:
+                        _apply(node.volatile, operation)
+
+    def _need_descriptor(self, path: str) -> None:
+        if self.descriptors_max is not None and self.descriptor_count >= self.descriptors_max:
+            raise OSError(errno.EMFILE, os.strerror(errno.EMFILE), path)
 
     def forget_failures(self) -> None:
         """Let every operation succeed again that `fail_next` was to fail."""

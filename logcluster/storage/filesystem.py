@@ -6,7 +6,8 @@ Callers may rely only on what a journaling POSIX filesystem guarantees after a p
   sectors may have reached the disk.
 * The creation, removal and renaming of a file are durable after `Filesystem.sync_dir` of its directory. A rename is
   atomic.
-* After a failed `sync`, everything written before it counts as lost, even if a later `sync` succeeds.
+* After a failed `sync`, everything written before it counts as lost, even if a later `sync` succeeds. The exception
+  is an error for which `exhaustion.is_exhausted` holds: that sync has not begun, and may be repeated.
 
 `storage.posix_filesystem` and `sim.disk` implement it and pass the same contract tests. All failures are `OSError` with
 an `errno`. Paths are strings with `/`. Several threads may read, write and sync one file concurrently, and any thread
@@ -151,6 +152,26 @@ class Filesystem(Protocol):
 
         When it is unchanged, a process that died lost nothing that it had written.
         """
+        ...
+
+
+class Closable(Protocol):
+    """Something that the operating system keeps for the process."""
+
+    def close(self) -> None:
+        """Give it back."""
+        ...
+
+
+class SystemFilesystem(Filesystem, Protocol):
+    """A filesystem in which each `File` takes one descriptor, with what `FileCache` needs to bound their number."""
+
+    def pin(self, file: File) -> Closable | None:
+        """Keep the write errors of a file from being forgotten, without a descriptor; None if that is not possible."""
+        ...
+
+    def spare_descriptor(self) -> Closable:
+        """Occupy one descriptor."""
         ...
 
 

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from logcluster.model.errors import LogClusterError, OffsetOutOfRange, StorageFailure
 from logcluster.model.ids import TopicPartition
 from logcluster.model.probes import probe
 from logcluster.storage.disk_space import is_disk_full
+from logcluster.storage.exhaustion import HINTS, is_exhausted, refusal
 
 Result = TypeVar("Result")
-OPEN_FILES_HINT: Final = (
-    "raise the broker's open file limit (LimitNOFILE= under systemd, the runtime's nofile limit in a container, or "
-    "`ulimit -n` in a shell), then restart it"
-)
 
 
 class LogHealth:
@@ -55,8 +52,19 @@ class LogHealth:
         if failure is not None:
             raise type(failure)(failure.message, hint=failure.hint, **failure.facts) from failure
 
+    def step_failed(self, error: OSError) -> LogClusterError:
+        """Return the error to raise for a step that can be repeated. Only a failure of the disk fails the log."""
+        return refusal(error, self._directory) if is_exhausted(error) else self.disk_failed(error)
+
+    def attempt(self, work: Callable[[], Result]) -> Result:
+        """Do `work`, which leaves the log usable wherever it stops; see `step_failed`."""
+        try:
+            return work()
+        except OSError as error:
+            raise self.step_failed(error) from error
+
     def on_disk(self, work: Callable[[], Result]) -> Result:
-        """Do `work`, whose every `OSError` is a failure of the disk."""
+        """Do `work`, which must not stop halfway: every `OSError` fails the log."""
         try:
             return work()
         except OSError as error:
@@ -84,7 +92,7 @@ def storage_failure(error: OSError, path: str) -> StorageFailure:
         errno.EDQUOT: "the disk quota is exceeded: raise it, then restart the broker",
         errno.EROFS: "the filesystem is read-only: check the disk, remount it, then restart the broker",
         errno.EACCES: "check the owner and the permissions of the directory",
-        errno.EMFILE: f"too many open files: {OPEN_FILES_HINT}",
+        **HINTS,
     }
     return StorageFailure(
         f"{error.filename or path}: {error.strerror or error}",

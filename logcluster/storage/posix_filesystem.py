@@ -10,10 +10,14 @@ import contextlib
 import ctypes
 import errno
 import fcntl
+import mmap
 import os
 import shutil
+import stat
+import sys
 
-from logcluster.storage.filesystem import Data, join
+from logcluster.storage.exhaustion import final_error, is_exhausted
+from logcluster.storage.filesystem import Data, File, join
 
 _BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
 _NS_PER_MS = 1_000_000
@@ -21,6 +25,14 @@ _NO_PREALLOCATION = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 _PROBE_FILE = "preallocation.tmp"
 _PROBE_SIZE_BYTES = 4096
 _C_LIBRARY = ctypes.CDLL(None, use_errno=True)
+_PINS_MAX = 32_768
+"""Half of the default `vm.max_map_count`. Memory allocation needs mappings too."""
+_MAP_FAILED = ctypes.c_void_p(-1).value
+_PROT_NONE = 0
+_C_LIBRARY.mmap.restype = ctypes.c_void_p
+_C_LIBRARY.mmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_long)
+_C_LIBRARY.munmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t)
+_pinned: set[int] = set()
 
 
 def _fallocate(descriptor: int, position: int, size_bytes: int) -> None:
@@ -80,7 +92,10 @@ class PosixFile:
         return b"".join(parts)
 
     def sync(self) -> None:
-        os.fdatasync(self._descriptor)
+        try:
+            os.fdatasync(self._descriptor)
+        except OSError as error:
+            raise final_error(error) from None
 
     def truncate(self, size_bytes: int) -> None:
         os.ftruncate(self._descriptor, size_bytes)
@@ -118,6 +133,35 @@ class PosixLock:
             os.close(descriptor)
 
 
+class PosixPin:
+    """An inaccessible mapping of a file's first page, which keeps its inode in the kernel's memory.
+
+    The module `mmap` is not used, because it refuses empty files.
+    """
+
+    __slots__ = ("_address",)
+
+    def __init__(self, address: int) -> None:
+        self._address = address
+        _pinned.add(address)
+
+    def close(self) -> None:
+        address, self._address = self._address, 0
+        if address:
+            _pinned.discard(address)
+            _C_LIBRARY.munmap(address, 1)
+
+
+def _mode_of(path: str, *, follow_symlinks: bool) -> int | None:
+    """Unlike `os.path`, do not take a lack of memory for a missing file."""
+    try:
+        return os.stat(path, follow_symlinks=follow_symlinks).st_mode
+    except OSError as error:
+        if is_exhausted(error):
+            raise
+        return None
+
+
 class PosixFilesystem:
     """The local filesystem."""
 
@@ -125,11 +169,20 @@ class PosixFilesystem:
         flags = os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0)
         return PosixFile(path, os.open(path, flags, 0o644))
 
+    def pin(self, file: File) -> PosixPin | None:
+        if sys.platform != "linux" or not isinstance(file, PosixFile) or len(_pinned) >= _PINS_MAX:
+            return None
+        address = _C_LIBRARY.mmap(None, 1, _PROT_NONE, mmap.MAP_PRIVATE, file.descriptor, 0)
+        return None if address == _MAP_FAILED else PosixPin(address)
+
+    def spare_descriptor(self) -> PosixFile:
+        return PosixFile(os.devnull, os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
+
     def exists(self, path: str) -> bool:
-        return os.path.lexists(path)
+        return _mode_of(path, follow_symlinks=False) is not None
 
     def is_dir(self, path: str) -> bool:
-        return os.path.isdir(path)
+        return stat.S_ISDIR(_mode_of(path, follow_symlinks=True) or 0)
 
     def list(self, path: str) -> list[str]:
         return sorted(os.listdir(path))
@@ -165,6 +218,8 @@ class PosixFilesystem:
         descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(descriptor)
+        except OSError as error:
+            raise final_error(error) from None
         finally:
             os.close(descriptor)
 

@@ -2,12 +2,13 @@
 
 The file is preallocated in growing steps, so `size_bytes` (what was appended) is tracked here and may be less than the
 file's size; the rest is zeros, and is cut off when the segment is closed. Readers open the file for themselves, so a
-segment keeps a descriptor only while it is written or unsynced. Failures are `OSError`, and `CorruptLog` where batches
+segment keeps a handle only while it is written or unsynced. Failures are `OSError`, and `CorruptLog` where batches
 are read; the log decides what they mean.
 """
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
@@ -24,6 +25,7 @@ from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.batch_scan import OFFSET_MAX, BatchScan
 from logcluster.storage.checkpoints import read_whole, write_whole
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
+from logcluster.storage.exhaustion import final_error
 from logcluster.storage.filesystem import Data, File, Filesystem, join
 from logcluster.storage.fillers import is_filler
 from logcluster.storage.indexes import SegmentSummary, SparseIndex
@@ -219,19 +221,20 @@ class Segment:
     ) -> None:
         """Write whole batches at the end; `headers` are those of `data`, in order.
 
-        When the disk is full, nothing of them is left in the file.
+        When the disk is full, or descriptors or memory have run out, nothing of them is left in the file.
         """
         start = position = self.size_bytes
         end = start + len(data)
         file = self.file or self.open_for_append()
+        if self._index is None:  # before the write, after which nothing may fail
+            self._index = self._load_index()
         if end > self._allocated_bytes and config.preallocate:
             self._reserve(file, end, config, space)
         try:
             file.write_at(start, data)
         except OSError as error:
-            if is_disk_full(error):
-                file.truncate(start)
-                self._allocated_bytes = start
+            if is_disk_full(error) or error.errno == errno.ENOMEM:
+                self._undo_write(file)
             raise
         for header in headers:
             self.note(position, header, config.index_interval_bytes)
@@ -243,6 +246,13 @@ class Segment:
         if position != end:
             raise InvariantViolation("the batch headers must account for every byte", end=end, noted=position)
         self.size_bytes = end
+
+    def _undo_write(self, file: File) -> None:
+        try:
+            file.truncate(self.size_bytes)
+        except OSError as error:
+            raise final_error(error) from None
+        self._allocated_bytes = self.size_bytes
 
     def note(self, position: int, header: BatchHeader, index_interval_bytes: int) -> None:
         """Account for a batch that is in the file at `position`, unless it is a filler."""
