@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple
 from logcluster.model.errors import CorruptLog
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.runtime.failpoints import failpoint
+from logcluster.storage.exhaustion import final_error
 from logcluster.storage.filesystem import Filesystem, join
 
 IDENTITY_FILE: Final = "identity.json"
@@ -104,7 +105,10 @@ def write_whole(
     filesystem.rename(temporary, join(directory, name))
     failpoint("storage.small_file.after_rename")
     if durable and with_name:
-        filesystem.sync_dir(directory)
+        try:
+            filesystem.sync_dir(directory)
+        except OSError as error:
+            raise final_error(error) from None  # callers that postpone a write assume that the old file stays
 
 
 def read_whole(filesystem: Filesystem, path: str) -> bytes | None:

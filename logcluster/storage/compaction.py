@@ -47,6 +47,7 @@ from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.batch_scan import wrong_end
 from logcluster.storage.compaction_state import CompactionMemory
 from logcluster.storage.disk_space import is_disk_full
+from logcluster.storage.exhaustion import is_exhausted
 from logcluster.storage.filesystem import File, Filesystem
 from logcluster.storage.fillers import build_fillers, is_filler
 from logcluster.storage.log_config import LogConfig
@@ -54,7 +55,6 @@ from logcluster.storage.log_files import LogFiles
 from logcluster.storage.log_health import LogHealth
 from logcluster.storage.log_history import LogHistory
 from logcluster.storage.log_read import find_aborted
-from logcluster.storage.log_reader import NOT_THE_DISK
 from logcluster.storage.log_retention import facts_of
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.segment import Segment
@@ -158,12 +158,12 @@ class LogCompaction:
     @property
     def clean_offset(self) -> int:
         """The offset up to which the log has been compacted. Raises `StorageFailure` if the disk has failed."""
-        return self._health.on_disk(lambda: self._memory.state).clean_offset
+        return self._health.attempt(lambda: self._memory.state).clean_offset
 
     @property
     def removed(self) -> PassedOffset:
         """See `CompactionState.removed`. Raises `StorageFailure` if the disk has failed."""
-        return self._health.on_disk(lambda: self._memory.state).removed
+        return self._health.attempt(lambda: self._memory.state).removed
 
     def begin(
         self,
@@ -194,14 +194,14 @@ class LogCompaction:
         self._health.check_usable()
         segments = self._files.settled_segments()
         facts = facts_of(segments, self._times, now_ms())
-        state = self._health.on_disk(lambda: self._memory.state)
+        state = self._health.attempt(lambda: self._memory.state)
         plan = plan_pass(facts, state, policy, below_offset=below_offset, now_ms=now_ms())
         if plan is None:
             return None
         try:
             self._files.allow_gaps(plan.end_offset)
         except OSError as error:
-            if is_disk_full(error):
+            if is_disk_full(error) or is_exhausted(error):
                 return None
             raise self._health.disk_failed(error) from error
         self._memory.note_removal(plan.tombstones_end)
@@ -286,7 +286,7 @@ class CompactionPass:
                 raise
         except OSError as error:
             self.next_turn = Turn.ENDED
-            if is_disk_full(error) or error.errno in NOT_THE_DISK:
+            if is_disk_full(error) or is_exhausted(error):
                 probe("storage.compaction.no_room")
             elif not self._is_overtaken():
                 raise self._health.disk_failed(error) from error
@@ -361,6 +361,8 @@ class CompactionPass:
         except FileNotFoundError:
             raise
         except OSError as error:
+            if is_exhausted(error):
+                raise
             raise CorruptLog(f"cannot read {error.filename}: {error.strerror}", path=segment.path) from error
 
     def _rewrite(self, old: Sequence[Segment]) -> Iterator[Turn]:
@@ -450,6 +452,8 @@ class CompactionPass:
             if (problem := wrong_end(scan.expected_offset, segment.next_offset)) is not None:
                 raise segment.damaged(scan.position, problem)
         except OSError as error:
+            if is_exhausted(error):
+                raise
             raise CorruptLog(f"cannot read {segment.path}: {error.strerror}", path=segment.path) from error
         finally:
             file.close()

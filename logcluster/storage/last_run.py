@@ -24,6 +24,7 @@ from logcluster.storage.checkpoints import (
     write_checked,
     write_partition_checkpoints,
 )
+from logcluster.storage.exhaustion import is_exhausted
 from logcluster.storage.filesystem import Filesystem, join
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_health import storage_failure
@@ -146,7 +147,8 @@ class TornMarks:
             try:
                 unmark_torn(self._filesystem, log.directory)
             except OSError as error:
-                raise self._fail(storage_failure(error, log.directory)) from error
+                if not is_exhausted(error):  # a mark that stays only makes the next start more careful
+                    raise self._fail(storage_failure(error, log.directory)) from error
 
 
 class UnverifiedLogs:

@@ -14,11 +14,12 @@ owner's thread (the event loop). `read`, `offset_for_timestamp`, `newest_timesta
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 
 from logcluster.core.replication.append_times import AppendTimes
 from logcluster.model.epochs import EpochEnd, LeaderEpochHistory
-from logcluster.model.errors import CorruptLog, DiskFull, LogClusterError, ShuttingDown
+from logcluster.model.errors import CorruptLog, DiskFull, LogClusterError, Overloaded, ShuttingDown
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.invariants import InvariantViolation, invariant
 from logcluster.model.probes import probe
@@ -30,6 +31,7 @@ from logcluster.storage.batch_scan import LogRead, whole_batches
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.compaction import LogCompaction
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
+from logcluster.storage.exhaustion import is_exhausted, refusal
 from logcluster.storage.filesystem import Filesystem, join
 from logcluster.storage.fillers import FILLED_OFFSETS_MAX, with_fillers
 from logcluster.storage.log_config import LogConfig
@@ -318,7 +320,7 @@ class PartitionLog:
             now_ms: the cluster time, from which the batches age. Without it, they age from their last timestamp.
 
         Raises:
-            DiskFull: nothing was written, and the log goes on as it was.
+            DiskFull, Overloaded: nothing was written, and the log goes on as it was.
             StorageFailure: the disk failed; how much was written is unknown and the log is failed for good.
             InvariantViolation: offsets or epochs do not continue the log; nothing was written.
         """
@@ -396,12 +398,15 @@ class PartitionLog:
             self._history.assign(header.leader_epoch, header.base_offset)
 
     def _append_failed(self, error: OSError) -> LogClusterError:
-        """A full disk is no failure while nothing of the batch is left: no part of it was synced or counted."""
+        """Running out is no failure while nothing of the batch is left: no part of it was synced or counted."""
         active = self._segments.active
-        if not is_disk_full(error) or (active is not None and active.next_offset != self.log_end_offset):
+        is_undone = active is None or active.next_offset == self.log_end_offset
+        if not (is_undone and (is_disk_full(error) or is_exhausted(error))):
             return self._health.disk_failed(error)
         probe("storage.append.undone")
         self._history.truncate_from_end(self.log_end_offset + 1)
+        if is_exhausted(error):
+            return refusal(error, self.directory)
         return DiskFull(f"the disk of {self._log_directory} is full", path=self._log_directory)
 
     def append_across_start(
@@ -447,7 +452,8 @@ class PartitionLog:
         probe("storage.segment.rolled")
         failpoint("storage.log.roll.before_snapshot")
         if self.on_roll is not None:
-            self.on_roll(segment.base_offset)
+            with suppress(Overloaded):  # a restart then reads on from an older snapshot
+                self.on_roll(segment.base_offset)
         return segment
 
     # -- flush ------------------------------------------------------------------------------------------------------
@@ -516,7 +522,7 @@ class PartitionLog:
 
         Raises:
             CorruptLog: stored data is damaged where it has to be looked at; nothing was cut, and the log is failed.
-            DiskFull: there is no room to note the cut; nothing was cut.
+            DiskFull, Overloaded: space, descriptors or memory have run out; nothing was cut.
             StorageFailure: the disk failed; the log is failed for good.
         """
         self._health.check_usable()
@@ -531,7 +537,7 @@ class PartitionLog:
             position = segments[index].find_batch(offset, self.leader_epochs)
             left = segments[index].recount(position, self._config, self.leader_epochs)
         except OSError as error:
-            raise self._health.disk_failed(error) from error
+            raise self._health.step_failed(error) from error
         except CorruptLog as error:
             self.fail(error)
             raise
@@ -628,7 +634,7 @@ class PartitionLog:
         Raises: as `truncate_to`."""
         self._health.check_usable()
         segments = self._segments.segments
-        count = self._health.on_disk(
+        count = self._health.attempt(
             lambda: count_deletable(
                 segments,
                 self.append_times,
@@ -649,14 +655,14 @@ class PartitionLog:
             return []
 
         def delete() -> None:
-            if count == len(segments):
-                self._roll_for_retention(segments[-1])
             probe("storage.retention.deleted_segments")
             self.files.remove_oldest(doomed)
             self.advance_log_start(doomed[-1].next_offset)
             self._snapshots.remove_below(doomed[-1].next_offset)
 
         with self._segments.changing_files():
+            if count == len(segments):
+                self._health.attempt(lambda: self._roll_for_retention(segments[-1]))
             self._health.on_disk(delete)
         return [DeletedSegment(segment.base_offset, segment.next_offset, segment.size_bytes) for segment in doomed]
 
@@ -672,7 +678,7 @@ class PartitionLog:
             return None
         if last is segments[-1]:
             with self._segments.changing_files():
-                self._health.on_disk(lambda: self._roll_for_retention(last))
+                self._health.attempt(lambda: self._roll_for_retention(last))
         return last.next_offset
 
     def close_active_segment(self) -> None:
@@ -706,17 +712,17 @@ class PartitionLog:
         """
         self._health.check_usable()
         if self._segments.segments:
-            self._health.on_disk(lambda: self._snapshots.write(offset, payload))
+            self._health.attempt(lambda: self._snapshots.write(offset, payload))
 
     def sync_producer_snapshot(self, offset: int) -> None:
         """Make the snapshot at an offset durable. Blocks; on any thread. Raises as `write_producer_snapshot`."""
-        self._health.on_disk(lambda: self._snapshots.sync(offset))
+        self._health.attempt(lambda: self._snapshots.sync(offset))
 
     def latest_producer_snapshot(self, offset_max: int | None = None) -> tuple[int, bytes] | None:
         """The newest sound snapshot at or below `offset_max` (default: the log end), with its offset."""
         self._health.check_usable()
         limit = self.log_end_offset if offset_max is None else offset_max
-        return self._health.on_disk(lambda: self._snapshots.latest(limit))
+        return self._health.attempt(lambda: self._snapshots.latest(limit))
 
     def producer_snapshot_offsets(self) -> list[int]:
         """Offsets of all snapshots, ascending."""

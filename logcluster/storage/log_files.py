@@ -184,6 +184,7 @@ class LogFiles:
 
     def note_unsynced(self, active: Segment) -> None:
         """The active segment is about to be written."""
+        active.open_for_append()  # or `begin_flush` would have to, and could fail
         self.has_unsynced_active = True
         self._finished = None
         self._unsynced[active.base_offset] = active
@@ -262,6 +263,10 @@ class LogFiles:
         self._history.wrote(pending.small_files, is_postponed=pending.is_postponed)
         if pending.is_postponed:
             self.has_new_names = self.has_new_names or bool(pending.directories)
+        if pending.is_interrupted and pending.generation == self.cut_count:  # a cut syncs everything itself
+            kept = self.segments.segments
+            self._unsynced = {one.base_offset: one for one in pending.segments if one in kept} | self._unsynced
+            self._unindexed[:0] = [one for one in pending.closed_segments if one in kept]
         active = self.segments.active
         for segment in pending.segments:
             if segment is not active and segment.base_offset not in self._unsynced:

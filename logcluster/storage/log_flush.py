@@ -9,7 +9,7 @@ import os
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from logcluster.model.errors import LogClusterError
 from logcluster.model.probes import probe
@@ -17,8 +17,10 @@ from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.batched_fsync import FileSyncer
 from logcluster.storage.checkpoints import write_checked
 from logcluster.storage.disk_space import is_disk_full
+from logcluster.storage.exhaustion import final_error, is_exhausted
+from logcluster.storage.file_cache import CachedFile, SyncResults, sync_together
 from logcluster.storage.filesystem import File, Filesystem
-from logcluster.storage.posix_filesystem import PosixFile
+from logcluster.storage.posix_filesystem import PosixFile, PosixFilesystem
 from logcluster.storage.segment import Segment
 
 SYNCER: Final = FileSyncer()
@@ -48,7 +50,9 @@ class PendingFlush:
     """Whether the log is out of use meanwhile: closed, or found damaged; it may have been moved away since."""
     sync_lock: threading.Lock
     is_postponed: bool = False
-    """There was no room for the small files: nothing is lost, and nothing counts before the next flush."""
+    """Space, descriptors or memory ran out: nothing is lost, and nothing counts before the next flush."""
+    is_interrupted: bool = False
+    """Even the segments may be left to the next flush."""
     is_synced: bool = False
     """Its file was synced together with those of other logs."""
     sync_error: OSError | None = None
@@ -78,8 +82,11 @@ class PendingFlush:
                 raise self.on_error(error) from error
             probe("storage.flush.of_moved_log")
         except OSError as error:
-            probe("storage.flush.failed")
-            raise self.on_error(error) from error
+            if not is_exhausted(error):
+                probe("storage.flush.failed")
+                raise self.on_error(error) from error
+            probe("storage.flush.postponed")
+            self.is_postponed = self.is_interrupted = True
 
     def _sync_files(self) -> None:
         if self.sync_error is not None:
@@ -146,28 +153,39 @@ def sync_files(files: Sequence[File]) -> None:
     Raises:
         OSError: one of them failed.
     """
-    real = [file for file in files if isinstance(file, PosixFile)]
-    results = SYNCER.sync([file.descriptor for file in real]) if len(real) == len(files) >= BATCHED_FILES_MIN else {}
+    results = sync_together(files, _sync_descriptors) if _is_worth_batching(files) else {}
+    for error in results.values():  # first, because the others may only be postponed
+        if error is not None:
+            raise error
     for index, file in enumerate(files):
-        if (error_number := results.get(index)) is None:
+        if index not in results:
             file.sync()
-        elif error_number:
-            raise OSError(error_number, os.strerror(error_number), real[index].path)
 
 
 def _sync_batched(group: Sequence[PendingFlush]) -> None:
     """Sync as many of them as the operating system takes at once; `PendingFlush.run` sees to the others."""
-    files = [(pending, file) for pending in group for file in pending.files if isinstance(file, PosixFile)]
-    if len(files) < BATCHED_FILES_MIN:
+    files = [pending.files[0] for pending in group]
+    if not _is_worth_batching(files):
         return
     try:
         about_to_sync()
     except OSError as error:
-        files[0][0].sync_error = error
+        group[0].sync_error = error
         return
-    for index, error_number in SYNCER.sync([file.descriptor for _, file in files]).items():
-        pending, file = files[index]
-        if not error_number:
-            pending.is_synced = True
-        else:
-            pending.sync_error = OSError(error_number, os.strerror(error_number), file.path)
+    for index, failure in sync_together(files, _sync_descriptors).items():
+        group[index].is_synced, group[index].sync_error = failure is None, failure
+
+
+def _is_worth_batching(files: Sequence[File]) -> bool:
+    return len(files) >= BATCHED_FILES_MIN and all(
+        isinstance(file.system, PosixFilesystem) if isinstance(file, CachedFile) else isinstance(file, PosixFile)
+        for file in files
+    )
+
+
+def _sync_descriptors(files: Sequence[File]) -> SyncResults:
+    real = cast(Sequence[PosixFile], files)
+    return {
+        index: final_error(OSError(number, os.strerror(number), real[index].path)) if number else None
+        for index, number in SYNCER.sync([file.descriptor for file in real]).items()
+    }

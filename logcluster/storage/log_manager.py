@@ -56,6 +56,7 @@ from logcluster.storage.checkpoints import (
     write_whole,
 )
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
+from logcluster.storage.exhaustion import is_exhausted, refusal
 from logcluster.storage.filesystem import DirectoryLock, Filesystem, join
 from logcluster.storage.journal.replay import StoredJournal, discard_journal, replay
 from logcluster.storage.journal.writer import Journal
@@ -489,6 +490,7 @@ class LogManager:
         """Remove what `collect_trash` returned; on any thread.
 
         Raises:
+            Overloaded: descriptors or memory have run out; call it again with the same paths.
             StorageFailure: the disk failed; the directory has stopped.
         """
         try:
@@ -502,7 +504,7 @@ class LogManager:
                         self._filesystem.remove(path)
             remove_deleted(self._filesystem, self.directory, names)
         except OSError as error:
-            raise self.fail(storage_failure(error, self.directory)) from error
+            raise self._step_failed(error) from error
 
     def keep_ballast(self) -> bool:
         """See `ballast.keep_ballast`; on any thread.
@@ -515,7 +517,7 @@ class LogManager:
                 self._filesystem, self.directory, self.space.reserve_bytes, seed=self.identity.directory_id
             )
         except OSError as error:
-            raise self.fail(storage_failure(error, self.directory)) from error
+            raise self._step_failed(error) from error
 
     # -- checkpoints ------------------------------------------------------------------------------------------------
 
@@ -555,7 +557,7 @@ class LogManager:
             write_partition_checkpoints(self._filesystem, self.directory, checkpoints, writer=".background")
             failpoint("storage.log_manager.checkpoint.after_write")
         except OSError as error:
-            if is_disk_full(error):
+            if is_disk_full(error) or is_exhausted(error):
                 probe("storage.checkpoint.no_room")
                 return  # the one before promises less, and stays
             raise self.fail(storage_failure(error, self.directory)) from error
@@ -574,7 +576,7 @@ class LogManager:
         try:
             write_whole(self._filesystem, self.directory, APPEND_TIMES_FILE, data, writer=writer)
         except OSError as error:
-            if is_disk_full(error):
+            if is_disk_full(error) or is_exhausted(error):
                 with suppress(OSError):
                     self._filesystem.remove(join(self.directory, APPEND_TIMES_FILE + writer + TEMPORARY_SUFFIX))
                 return  # the records that the old file lacks are kept longer
@@ -623,7 +625,7 @@ class LogManager:
             if self.journal is not None:
                 self.journal.fence(log)
         except OSError as error:
-            raise self.fail(storage_failure(error, self.directory)) from error
+            raise self._step_failed(error) from error
 
     def _lower_checkpoint(self, log: PartitionLog, offset: int) -> None:
         """Before a log is cut: make sure that no checkpoint promises more than will be left.
@@ -645,7 +647,7 @@ class LogManager:
         except OSError as error:
             if is_disk_full(error):
                 raise DiskFull(f"the disk of {self.directory} is full", path=self.directory) from error
-            raise self.fail(storage_failure(error, self.directory)) from error
+            raise self._step_failed(error) from error
 
     def _write_lowered(self, name: str, checkpoint: PartitionCheckpoint) -> None:
         self._checkpoint_version += 1
@@ -667,6 +669,12 @@ class LogManager:
                 self._on_directory_failure(error)
         return error
 
+    def _step_failed(self, error: OSError) -> LogClusterError:
+        """Return the error to raise for a step that can be repeated. Only a failure of the disk stops the directory."""
+        if is_exhausted(error):
+            return refusal(error, self.directory)
+        return self.fail(storage_failure(error, self.directory))
+
     def _log_failed(self, log: PartitionLog, error: LogClusterError) -> None:
         if isinstance(error, StorageFailure):
             self.fail(error)
@@ -679,8 +687,9 @@ class LogManager:
                 mark = {"reason": error.message, "flushed_offset": log.flushed_offset}
                 write_checked(self._filesystem, log.directory, QUARANTINE_FILE, mark)
             except OSError as disk_error:
-                self.fail(storage_failure(disk_error, log.directory))
-                return
+                if not is_exhausted(disk_error):  # as after a crash before the mark, the damage is found again
+                    self.fail(storage_failure(disk_error, log.directory))
+                    return
             if self._on_quarantine is not None:
                 self._on_quarantine(log.topic_id_partition, error)
 
@@ -712,7 +721,7 @@ class LogManager:
             self.fail(error)
             is_clean = False
         except OSError as error:
-            self.fail(storage_failure(error, self.directory))
+            self._step_failed(error)
             is_clean = False
         finally:
             for log in self._logs.values():

@@ -7,9 +7,8 @@ during the read before it reports damage.
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.core.replication.append_times import AppendTimes
@@ -19,7 +18,8 @@ from logcluster.record.batch import BatchHeader
 from logcluster.record.control import ControlRecord
 from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.storage.batch_scan import LogRead
-from logcluster.storage.log_health import OPEN_FILES_HINT, LogHealth
+from logcluster.storage.exhaustion import HINTS, is_exhausted
+from logcluster.storage.log_health import LogHealth
 from logcluster.storage.log_history import LogHistory
 from logcluster.storage.log_read import (
     find_aborted,
@@ -33,8 +33,6 @@ from logcluster.storage.segment_set import SegmentSet
 
 Result = TypeVar("Result")
 _READ_ATTEMPTS = 3
-NOT_THE_DISK: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
-"""Errors of a process that has used up something."""
 
 
 class LogReader:
@@ -129,8 +127,9 @@ class LogReader:
 
     def _read_failed(self, error: OSError) -> LogClusterError:
         """An unreadable file takes the replica offline, like any damage. The directory stays in service."""
-        if error.errno in NOT_THE_DISK:
-            return OffsetNotAvailable(f"cannot open {error.filename}: {error.strerror}", hint=OPEN_FILES_HINT)
+        if is_exhausted(error):
+            path = error.filename or self._directory
+            return OffsetNotAvailable(f"cannot read {path}: {error.strerror}", hint=HINTS[error.errno or 0])
         failure = CorruptLog(f"cannot read {error.filename or self._directory}: {error.strerror}", path=self._directory)
         self._health.fail(failure)
         return failure

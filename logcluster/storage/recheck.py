@@ -10,12 +10,14 @@ P8.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from logcluster.model.errors import CorruptLog, LogClusterError, StorageFailure
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.checkpoints import QUARANTINE_FILE
+from logcluster.storage.exhaustion import is_exhausted
 from logcluster.storage.filesystem import Filesystem, join
 from logcluster.storage.journal.writer import Journal
 from logcluster.storage.log import PartitionLog
@@ -56,6 +58,8 @@ class Recheck:
                 # ablation write-back-before-recheck: skip
                 self.journal.sync_log(self.directory)
         except OSError as error:
+            if is_exhausted(error):
+                return None
             raise self.fail(storage_failure(error, self.directory)) from error
         try:
             if not self._is_sound():
@@ -65,11 +69,14 @@ class Recheck:
             return None
         try:
             failpoint("storage.second_look.before_remove_mark")
-            self.filesystem.remove(join(self.directory, QUARANTINE_FILE))
+            with suppress(FileNotFoundError):  # there may have been no descriptor to write it
+                self.filesystem.remove(join(self.directory, QUARANTINE_FILE))
             failpoint("storage.second_look.after_remove_mark")
             self.filesystem.sync_dir(self.directory)
         except OSError as error:
             log.close(clean=False)
+            if is_exhausted(error):
+                return None
             raise self.fail(storage_failure(error, self.directory)) from error
         return log
 

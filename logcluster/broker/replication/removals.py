@@ -16,7 +16,7 @@ from typing import Final
 
 from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.core.metadata.registrations import PartitionRegistration
-from logcluster.model.errors import StorageFailure
+from logcluster.model.errors import Overloaded, StorageFailure
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.probes import probe
 from logcluster.model.rebuilds import EPOCHS_PER_REBUILD
@@ -131,7 +131,12 @@ class ReplicaRemovals:
                 # A flush in progress writes small files by their path, which a new log would share.
                 keys = [key for key, old in self._reserved.items() if old is None or old.files.in_flight is None]
                 paths, self._paths = self._paths, []
-                await self._disk.run(partial(manager.remove_paths, paths))
+                try:
+                    await self._disk.run(partial(manager.remove_paths, paths))
+                except Overloaded:
+                    self._paths += paths
+                    await self._clock.sleep_ms(RETRY_MS)
+                    continue
                 await self._write_checkpoint()
                 for key in keys:
                     topic = self._hosted.image.topics.get(key.topic_id)

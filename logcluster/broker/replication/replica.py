@@ -16,7 +16,7 @@ from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.core.metadata.standby_topics import read_only_error
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
-from logcluster.model.errors import TopicBeingRestored
+from logcluster.model.errors import OffsetNotAvailable, Overloaded, StorageFailure, TopicBeingRestored
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
@@ -280,7 +280,12 @@ class Replica:
         if self.producers.must_rebuild_after_truncation(log_end_offset) or self.log.log_start_offset == log_end_offset:
             probe("producer.state.rebuilt_after_truncation")
             failpoint("replication.follower.before_producers_rebuilt")
-            load_producers(self.log, self.producers, now_ms=self.clock.monotonic_ms())
+            try:
+                load_producers(self.log, self.producers, now_ms=self.clock.monotonic_ms())
+            except (Overloaded, OffsetNotAvailable) as error:
+                # Without its producers, the log would accept duplicates.
+                self.log.fail(failure := StorageFailure(error.message, hint=error.hint, path=self.log.directory))
+                raise failure from error
 
     # -- the end -------------------------------------------------------------------------------------------------
 

@@ -31,7 +31,15 @@ from logcluster.core.metadata.image import EMPTY, MetadataDelta, MetadataImage, 
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.copies import copy_throttle
 from logcluster.core.replication.in_sync import LeaderSettings
-from logcluster.model.errors import CorruptLog, Disconnected, DiskFull, LogClusterError, StorageFailure
+from logcluster.model.errors import (
+    CorruptLog,
+    Disconnected,
+    DiskFull,
+    LogClusterError,
+    OffsetNotAvailable,
+    Overloaded,
+    StorageFailure,
+)
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.probes import probe
 from logcluster.runtime.clock import Clock
@@ -47,6 +55,7 @@ HOSTING_COST: Final = 100
 """Of one that needs a log as well: 60 in a turn."""
 LOOK_COST: Final = 10
 """Of a look at a partition that keeps its role."""
+RETRY_S: Final = 1.0
 
 
 class RoleChanges:
@@ -161,7 +170,7 @@ class RoleChanges:
             self._damaged.forget(key)
 
     def _on_released(self, key: TopicIdPartition) -> None:
-        """A removed replica is gone: host the partition again if it has moved back meanwhile."""
+        """A removed replica is gone, or a role could not be taken: take the role that is due now, if any."""
         registration = self._hosted.image.partition(key.topic_id, key.partition)
         if registration is not None and self._broker_id in registration.replicas and not self._has_stopped:
             self._due.add(registration)
@@ -227,6 +236,10 @@ class RoleChanges:
             self._damaged.note(registration)
         except (StorageFailure, DiskFull) as error:
             self._events.not_taken(registration, error)
+        except (Overloaded, OffsetNotAvailable) as error:  # descriptors or memory have run out
+            self._events.not_taken(registration, error)
+            key = TopicIdPartition(registration.topic_id, registration.partition)
+            asyncio.get_running_loop().call_later(RETRY_S, self._on_released, key)
 
     def _take_role(self, registration: PartitionRegistration) -> None:
         topic = self._hosted.image.topics.get(registration.topic_id)

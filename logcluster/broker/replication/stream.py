@@ -36,7 +36,7 @@ from logcluster.core.replication.follower import AskAgain, FollowerDecision, Ref
 from logcluster.model.backoff import doubled_ms
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import EpochEnd
-from logcluster.model.errors import DiskFull, LogClusterError, OffsetOutOfRange
+from logcluster.model.errors import DiskFull, LogClusterError, OffsetOutOfRange, Overloaded
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
@@ -584,12 +584,12 @@ class ReplicaStream:
                     leader_epoch=following.leader_epoch,
                     error=error.message,
                 )
-        self._perform(following, guarded(following, decision, data, self._identity.image), data)
+        self._perform(following, decision, data)
 
     def _perform(self, following: Following, decision: FollowerDecision, data: pb.PartitionData) -> None:
         identity = self._identity
         try:
-            match decision:
+            match decision := guarded(following, decision, data, identity.image):
                 case Truncate() | Restart() if can_wait(following, identity.image, identity.broker_id):
                     self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
                     return
@@ -619,7 +619,7 @@ class ReplicaStream:
                 case AskAgain():
                     self._subscribe_later(following)
                     return
-        except DiskFull:
+        except DiskFull, Overloaded:
             self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
             return
         except LogClusterError as error:

@@ -8,7 +8,7 @@ writes no checkpoint. Many partitions are spread over several turns of the event
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -25,7 +25,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.replication.producer_budget import SWEEP_INTERVAL_MS, ProducerBudget
 from logcluster.model.disk_space_level import DiskSpaceLevel
-from logcluster.model.errors import LogClusterError, RequestTimedOut
+from logcluster.model.errors import LogClusterError, Overloaded, RequestTimedOut
 from logcluster.model.ids import TopicIdPartition
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
@@ -444,14 +444,9 @@ class ReplicaUpkeep:
             failpoint("replication.upkeep.before_trash")
             self._trash = [] if at_once else [entry for entry in self._trash if entry[0] > now_ms]
             for paths in due:
-                await self._disk.run(_remover(self._log_manager, paths))
-
-
-def _remover(log_manager: LogManager, paths: Iterable[str]) -> Callable[[], None]:
-    def remove() -> None:
-        try:
-            log_manager.remove_paths(paths)
-        except LogClusterError:
-            return  # the directory has stopped, and says so itself
-
-    return remove
+                try:
+                    await self._disk.run(partial(self._log_manager.remove_paths, paths))
+                except Overloaded:
+                    self._trash.append((now_ms + TURN_MS, paths))
+                except LogClusterError:
+                    return  # the directory has stopped, and says so itself

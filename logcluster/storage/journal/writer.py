@@ -13,7 +13,6 @@ Invariants:
 
 from __future__ import annotations
 
-import errno
 import hashlib
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -27,6 +26,7 @@ from logcluster.record.checksum import crc_of
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
+from logcluster.storage.exhaustion import is_exhausted
 from logcluster.storage.filesystem import File, Filesystem, join
 from logcluster.storage.journal.layout import (
     CHECKSUM,
@@ -207,7 +207,7 @@ class Journal:
                 return False
             active.file.write_at(active.size_bytes, data)
         except OSError as error:
-            if not is_disk_full(error):
+            if not (is_disk_full(error) or is_exhausted(error)):
                 raise
             active.is_full = True
             return False
@@ -277,7 +277,7 @@ class Journal:
                 if self._other.logs or self._other.fences:
                     self._retire(self._other)
             except (DiskFull, OSError) as error:
-                if isinstance(error, OSError) and error.errno not in (errno.EMFILE, errno.ENFILE):
+                if isinstance(error, OSError) and not is_exhausted(error):
                     raise
                 _log.warning("checkpoint_postponed", error=str(error))
                 return False
@@ -337,8 +337,9 @@ class Journal:
             try:
                 sync_files(files)
             except OSError as error:
-                # ablation write-error-of-a-fence: skip
-                self._sync_error = error
+                if not is_exhausted(error):
+                    # ablation write-error-of-a-fence: skip
+                    self._sync_error = error
                 raise
 
     def _sync_deletions(self, directories: Sequence[str]) -> None:

@@ -19,11 +19,11 @@ from logcluster.model.errors import CorruptLog
 from logcluster.model.limits import MIB
 from logcluster.storage.batch_scan import BatchScan, pass_sound, wrong_end
 from logcluster.storage.checkpoints import TEMPORARY_SUFFIX
+from logcluster.storage.exhaustion import is_exhausted
 from logcluster.storage.filesystem import File, Filesystem
 from logcluster.storage.indexes import SparseIndex
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
-from logcluster.storage.log_reader import NOT_THE_DISK
 from logcluster.storage.segment import Segment
 
 STEP_SIZE_BYTES: Final = MIB // 2
@@ -80,7 +80,7 @@ class ScrubStep:
                 with closing(self.open_file(self.segment.path)) as file:
                     self._verify_batches(file)
         except OSError as error:
-            if error.errno not in NOT_THE_DISK:
+            if not is_exhausted(error):
                 self.problem = f"the file cannot be read: {error.strerror}"
         self.read_bytes = self.position - start
         if self.problem is not None or self.position < self.end_position:
