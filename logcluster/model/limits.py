@@ -42,6 +42,10 @@ CLIENT_CONNECTIONS_MAX: Final = 4_096
 """Default of `listeners.connections_max`."""
 NODE_CONNECTIONS_MAX: Final = 1_024
 """Connections of other nodes for which a lane port keeps places, however many clients there are."""
+NEWCOMERS_MAX: Final = 512
+"""Connections that wait for their first call on a full lane port. It takes one round trip, so more are a flood."""
+RELAYED_DESCRIPTORS: Final = 3
+"""What a relayed gRPC connection takes: the client's socket, and both ends of the one to the server."""
 STREAM_CREDIT_BYTES: Final = 4 * MIB
 """What a sender may have in flight on one lane stream before the reader consumes it."""
 REQUEST_BYTES_DEFAULT: Final = 256 * MIB

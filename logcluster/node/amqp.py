@@ -13,7 +13,6 @@ from logcluster.node.client_port import ClientPort, node_services
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
 from logcluster.node.routing import Routing
-from logcluster.rpc.lane.network import TcpNetwork
 
 
 class Amqp(ClientPort):
@@ -25,7 +24,7 @@ class Amqp(ClientPort):
         catalog = context.components.require(CatalogComponent).catalog
         listener = AmqpListener(
             AmqpConnection,
-            node_services(context, RULES, TcpNetwork()),
+            node_services(context, RULES),
             context.components.require(Routing).requests,
             cluster_id=context.config.cluster.id,
             offer=_offer(context.config.amqp),

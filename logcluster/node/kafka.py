@@ -53,7 +53,6 @@ from logcluster.node.groups import Groups
 from logcluster.node.metrics import NodeMetrics
 from logcluster.node.queues import Queues
 from logcluster.node.transactions import Transactions
-from logcluster.rpc.lane.network import TcpNetwork
 from logcluster.runtime.scope import TaskScope
 
 
@@ -64,7 +63,7 @@ class Kafka(ClientPort):
 
     def __init__(self, context: NodeContext) -> None:
         self._context = context
-        services = node_services(context, RULES, TcpNetwork())
+        services = node_services(context, RULES)
         self._brokers = KafkaBrokers(context.image, broker_id=context.node_id, isolation=context.isolation)
         self._fetch = FetchRequests(context.fetch, self._brokers, clock=context.clock, quotas=context.quotas)
         listener = KafkaListener(

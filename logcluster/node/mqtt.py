@@ -10,7 +10,6 @@ from logcluster.node.client_port import ClientPort, node_services
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
 from logcluster.node.mqtt_sessions import MqttSessions
-from logcluster.rpc.lane.network import PacedTcpNetwork
 
 
 class Mqtt(ClientPort):
@@ -19,10 +18,9 @@ class Mqtt(ClientPort):
     listener: MqttListener
 
     def __init__(self, context: NodeContext) -> None:
-        services = node_services(context, RULES, PacedTcpNetwork())
+        services = node_services(context, RULES)
         sessions, random_id = context.components.require(MqttSessions).requests, context.entropy.random_id
         super().__init__(context, MqttListener(MqttConnection, services, sessions, context.config.mqtt, random_id))
-        self.listener.slots.shared = context.shared_connections
         context.settings.watch(lambda current: current.mqtt, self._apply)
 
     def _apply(self, section: MqttSection) -> None:

@@ -16,7 +16,6 @@ from logcluster.node.cloud_messages import CloudMessaging
 from logcluster.node.cloud_queues import CloudQueues
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
-from logcluster.rpc.lane.network import PacedTcpNetwork
 
 
 class Sqs(ClientPort):
@@ -33,10 +32,9 @@ class Sqs(ClientPort):
             "sqs": SqsApi(definitions, messages, signatures),
             "mns": MnsApi(definitions, messages, signatures, context.clock),
         }
-        services = replace(node_services(context, RULES, PacedTcpNetwork()), clock=context.credential_clock)
+        services = replace(node_services(context, RULES), clock=context.credential_clock)
         random = context.entropy.stream("sqs-request-ids")
         super().__init__(context, CloudListener(CloudConnection, services, apis, exchanges, random))
-        self.listener.slots.shared = context.shared_connections
 
     def add_metrics(self, metrics: NodeMetrics) -> None:
         super().add_metrics(metrics)

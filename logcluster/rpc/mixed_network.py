@@ -6,7 +6,6 @@ An attacker between two nodes can force that fallback, so this mode is only for 
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import ssl
 from collections.abc import Callable
@@ -15,9 +14,8 @@ from typing import Final
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.first_bytes import FirstBytes
 from logcluster.rpc.lane.network import (
-    HANDSHAKE_TIMEOUT_S,
-    SHUTDOWN_TIMEOUT_S,
     ConnectionType,
+    Handshakes,
     LaneProtocol,
     Listener,
     TcpNetwork,
@@ -69,21 +67,12 @@ class MixedNetwork(TcpNetwork):
         """See `LaneNetwork`."""
         if ssl_context is None:
             return await super().listen(factory, host, port, ssl_context=None)
-        loop = asyncio.get_running_loop()
+        handshakes = Handshakes(factory)
 
         async def take(accepted: socket.socket, is_tls: bool) -> None:
             if not is_tls:
                 self._plain_callers.came(address_of(accepted), bound)
-            try:
-                await loop.connect_accepted_socket(
-                    factory,
-                    accepted,
-                    ssl=ssl_context if is_tls else None,
-                    ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if is_tls else None,
-                    ssl_shutdown_timeout=SHUTDOWN_TIMEOUT_S if is_tls else None,
-                )
-            except OSError:
-                return  # no agreement on TLS, or it has left; the loop has closed the connection
+            handshakes.begin(accepted, ssl_context if is_tls else None)
 
         first_bytes = FirstBytes(take)
         bound = await first_bytes.open(host, port)

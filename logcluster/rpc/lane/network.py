@@ -15,13 +15,16 @@ import ssl
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from logcluster.model import limits
 from logcluster.model.ids import Endpoint
+from logcluster.rpc.acceptor import UNKNOWN_WHEN_SCARCE_MAX, Acceptor, is_scarce
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.addresses import addresses_of, first_responsive
 from logcluster.rpc.writes import is_uvloop_tcp
+from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.turn_end import TurnEnd
 
 WRITE_BUFFER_SIZE_BYTES: Final = 1024 * 1024
@@ -29,11 +32,8 @@ CONNECT_TIMEOUT_MS_DEFAULT: Final = 3_000
 HANDSHAKE_TIMEOUT_S: Final = 5.0
 SHUTDOWN_TIMEOUT_S: Final = 2.0
 """How long the end of a TLS connection waits for the peer's consent."""
-PACED_ACCEPTS_PER_TURN: Final = 64
-PACED_HANDSHAKES_PER_TURN: Final = 8
-"""With TLS, where each connection takes a millisecond or two."""
-PACED_BACKLOG: Final = 16_384
-"""Linux lowers it to `net.core.somaxconn`."""
+HANDSHAKES_PER_TURN: Final = 8
+"""Accepts with TLS, where each connection takes a millisecond or two."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +48,8 @@ class LaneOptions:
     """Clients that a server takes."""
     node_connections_max: int = limits.NODE_CONNECTIONS_MAX
     """Nodes of the cluster that a server takes beside them."""
+    newcomers_max: int = limits.NEWCOMERS_MAX
+    """Connections that may wait for their first call when a server is full."""
     is_node: bool = False
     """Whether this side is one, and has to say so when it connects."""
     client_id: str = ""
@@ -150,13 +152,35 @@ def shared_space(loop: asyncio.AbstractEventLoop) -> SharedSpace:
     return space
 
 
-class _TcpListener:
-    def __init__(self, server: asyncio.Server) -> None:
-        self._server = server
-        self.port: int = server.sockets[0].getsockname()[1]
+class Handshakes:
+    """Attaches protocols to the accepted sockets of one port."""
 
-    def close(self) -> None:
-        self._server.close()
+    def __init__(self, factory: Callable[[], LaneProtocol]) -> None:
+        self._factory = factory
+        self._scope = TaskScope("handshakes")
+        self._pending: dict[asyncio.Task[None], socket.socket] = {}
+        """Those with TLS, oldest first. No connection limit counts them yet."""
+
+    def begin(self, accepted: socket.socket, ssl_context: ssl.SSLContext | None) -> None:
+        """Take over a socket."""
+        task = self._scope.spawn(self._attach(accepted, ssl_context), name="attach")
+        if ssl_context is not None:
+            if len(self._pending) >= UNKNOWN_WHEN_SCARCE_MAX and is_scarce(accepted):
+                with contextlib.suppress(OSError):
+                    self._pending.pop(next(iter(self._pending))).shutdown(socket.SHUT_RDWR)  # the handshake then fails
+            self._pending[task] = accepted
+            task.add_done_callback(lambda _: self._pending.pop(task, None))
+
+    async def _attach(self, accepted: socket.socket, ssl_context: ssl.SSLContext | None) -> None:
+        with contextlib.suppress(OSError):  # no agreement on TLS, or the peer has left; the loop has closed the socket
+            await asyncio.get_running_loop().connect_accepted_socket(
+                self._factory,
+                accepted,
+                ssl=ssl_context,
+                # Without a context asyncio refuses them; its own are a minute, and half of one.
+                ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if ssl_context else None,
+                ssl_shutdown_timeout=SHUTDOWN_TIMEOUT_S if ssl_context else None,
+            )
 
 
 class TcpNetwork:
@@ -165,7 +189,10 @@ class TcpNetwork:
     async def listen(
         self, factory: Callable[[], LaneProtocol], host: str, port: int, *, ssl_context: ssl.SSLContext | None
     ) -> Listener:
-        return _TcpListener(await _serve(factory, host, port, ssl_context, backlog=1024))
+        take = partial(Handshakes(factory).begin, ssl_context=ssl_context)
+        acceptor = Acceptor(take) if ssl_context is None else Acceptor(take, per_turn=HANDSHAKES_PER_TURN)
+        await acceptor.open(host, port)
+        return acceptor
 
     async def connect(
         self, factory: Callable[[], ConnectionType], endpoint: Endpoint, *, ssl_context: ssl.SSLContext | None
@@ -195,37 +222,6 @@ class TcpNetwork:
         if len(addresses) == 1:
             return (await open_at(addresses[0]))[1]
         return (await first_responsive(addresses, hear_from, lambda opened: opened[0].abort()))[1]
-
-
-class PacedTcpNetwork(TcpNetwork):
-    """For ports to which thousands connect at once: they wait in the kernel, and each turn accepts only a few."""
-
-    async def listen(
-        self, factory: Callable[[], LaneProtocol], host: str, port: int, *, ssl_context: ssl.SSLContext | None
-    ) -> Listener:
-        # asyncio takes the backlog also as the number to accept in one turn, so the queue is lengthened afterwards.
-        per_turn = PACED_ACCEPTS_PER_TURN if ssl_context is None else PACED_HANDSHAKES_PER_TURN
-        server = await _serve(factory, host, port, ssl_context, backlog=per_turn)
-        for bound in server.sockets:
-            with socket.socket(fileno=os.dup(bound.fileno())) as same:
-                same.listen(PACED_BACKLOG)
-        return _TcpListener(server)
-
-
-async def _serve(
-    factory: Callable[[], LaneProtocol], host: str, port: int, ssl_context: ssl.SSLContext | None, *, backlog: int
-) -> asyncio.Server:
-    return await asyncio.get_running_loop().create_server(
-        factory,
-        host,
-        port,
-        ssl=ssl_context,
-        backlog=backlog,
-        reuse_address=True,
-        # Without a context asyncio refuses them; its own are a minute, and half of one.
-        ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S if ssl_context else None,
-        ssl_shutdown_timeout=SHUTDOWN_TIMEOUT_S if ssl_context else None,
-    )
 
 
 def disown_transport(transport: asyncio.BaseTransport) -> None:

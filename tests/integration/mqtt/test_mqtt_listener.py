@@ -25,7 +25,8 @@ from logcluster.core.mqtt.readers import WINDOW_BYTES
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.limits import KIB, MIB
 from logcluster.node.mqtt import Mqtt
-from logcluster.rpc.lane.network import PACED_ACCEPTS_PER_TURN, PACED_HANDSHAKES_PER_TURN, LaneProtocol, PacedTcpNetwork
+from logcluster.rpc.acceptor import ACCEPTS_PER_TURN
+from logcluster.rpc.lane.network import HANDSHAKES_PER_TURN, LaneProtocol, TcpNetwork
 from logcluster.testing import Cluster, InProcessCluster
 from tests.support.cluster.certificate_files import Files
 from tests.support.mqtt_socket import mqtt_socket
@@ -134,7 +135,7 @@ def test_a_subscriber_that_never_reads_costs_little_and_holds_up_nobody(cluster:
 
 @pytest.mark.parametrize(
     ("tls", "per_turn"),
-    [(None, PACED_ACCEPTS_PER_TURN), (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), PACED_HANDSHAKES_PER_TURN)],
+    [(None, ACCEPTS_PER_TURN), (ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), HANDSHAKES_PER_TURN)],
 )
 async def test_a_paced_port_queues_a_storm_and_accepts_a_part_in_each_turn(
     tls: ssl.SSLContext | None, per_turn: int
@@ -150,7 +151,7 @@ async def test_a_paced_port_queues_a_storm_and_accepts_a_part_in_each_turn(
         return accepted[-1]
 
     count, seen = per_turn + 50, set()  # below the smallest default of somaxconn, 128
-    listener = await PacedTcpNetwork().listen(accept, "127.0.0.1", 0, ssl_context=tls)
+    listener = await TcpNetwork().listen(accept, "127.0.0.1", 0, ssl_context=tls)
     tasks_before = asyncio.all_tasks()
     try:
         for _ in range(count):  # beyond the backlog, this would time out, because the loop is not running
@@ -162,7 +163,7 @@ async def test_a_paced_port_queues_a_storm_and_accepts_a_part_in_each_turn(
         listener.close()
     for _ in range(10):  # the transports notice that their clients have left
         await asyncio.sleep(0)
-    assert min(seen - {0}) in {per_turn, per_turn + 1}  # newer versions of asyncio accept one more
+    assert min(seen - {0}) == per_turn
 
 
 @pytest.mark.long
