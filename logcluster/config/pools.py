@@ -13,10 +13,12 @@ from logcluster.model.limits import MIB
 PoolBytes = Annotated[int, Meta(ge=1_024)]
 SHARE_DIVISORS: Final = {"amqp_messages": 4}
 """The pools of which one user may take less than half."""
+DISK_POOLS: Final = frozenset({"mqtt_queued", "mqtt_retained", "delivery_spool"})
 
 
 class PoolsSection(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Memory that the users of one broker share. One user may take half of each pool."""
+    """Memory that the users of one broker share. One user may take half of each pool. The defaults of the memory pools
+    are for 2 GiB, and scale with `node.memory_bytes`."""
 
     connection_buffers_bytes_max: Dynamic[PoolBytes] = 128 * MIB
     """Memory for the unsent output and the stalled input of lane, Kafka and SQS connections, and for fetches in

@@ -7,6 +7,8 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from logcluster.broker.queues.window import WindowMemory
+from logcluster.config.memory import memory_scale
+from logcluster.config.pools import DISK_POOLS
 from logcluster.model.limits import MIB
 from logcluster.node import Node
 from logcluster.node.queues import Queues
@@ -14,7 +16,6 @@ from logcluster.runtime.process import release_free_memory
 from logcluster.runtime.scope import TaskScope
 from logcluster.storage.tail_cache import TailCache
 
-DISK_POOLS: Final = frozenset({"mqtt_queued", "mqtt_retained", "delivery_spool"})
 INTERVAL_MS: Final = 500
 CROWDED_DIVISOR: Final = 6
 """Nothing is done until the pools hold this fraction of their total size, which takes several full shares."""
@@ -29,7 +30,7 @@ async def follow_pools(node: Node) -> None:
     pools = [pool for name, pool in context.pools.items() if name not in DISK_POOLS]
     windows = node.components.require(Queues).host.environment.memory
     caches: list[TailCache | WindowMemory] = [context.logs.tail_cache, windows]
-    sizes = [cache.size_bytes_max for cache in caches]
+    sizes = [cache.size_bytes_max * memory_scale(context.config) for cache in caches]
     released_at_bytes = 0
     while True:
         await context.clock.sleep_ms(INTERVAL_MS)

@@ -28,6 +28,7 @@ from logcluster.devcluster.processes import own_command, own_environment
 from logcluster.model.backoff import Backoff
 from logcluster.observability import logs
 from logcluster.runtime.clock import Clock, SystemClock
+from logcluster.runtime.memory_limit import memory_limit_bytes
 from logcluster.runtime.scope import TaskScope
 
 log = logs.get_logger("processes")
@@ -173,6 +174,8 @@ def supervise(config: NodeConfig, path: Path | None, overrides: Sequence[str]) -
     logs.configure(level=config.log.level, format_name=config.log.format, node_id=config.node.id)
     words = [] if path is None else ["--config", str(path)]
     words += [word for override in overrides for word in ("--set", override)]
+    if not config.node.memory_bytes and (limit_bytes := memory_limit_bytes()):  # the brokers share one control group
+        words += ["--set", f"node.memory_bytes={limit_bytes // config.node.processes}"]
     brokers = [
         BrokerProcess(one, own_command("serve", *words, "--set", f"node.process={number}", "--exit-with-parent"))
         for number, one in enumerate(config.each_process)
