@@ -91,9 +91,7 @@ class Broker:
 
 async def measure(count: int, seconds: float, processes: int, *, is_grouped: bool) -> dict[str, object]:
     """One broker, and so many consumers."""
-    # Each other listener would take a share of the open files.
-    closed = dict.fromkeys(("kafka_port", "amqp_port", "mqtt_port", "sqs_port"), 0)
-    settings = {"listeners": {"connections_max": 2 * count + 100, **closed}}
+    settings = {"listeners": {"connections_max": 2 * count + 100}}
     async with Cluster(brokers=1, settings=settings) as cluster:
         async with cluster.client() as client:
             await client.admin.create_topic(SHARED, partitions=TOPICS, replication_factor=1)

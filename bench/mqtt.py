@@ -82,8 +82,7 @@ def load(options: argparse.Namespace, mode: str, urls: Sequence[str], **flags: o
 
 @contextmanager
 def our_target() -> Iterator[Target]:
-    # The SQS port would reserve a part of the open files.
-    with Cluster.sync(brokers=3, settings={"listeners": {"sqs_port": 0}}) as cluster:
+    with Cluster.sync(brokers=3) as cluster:
         yield Target(cluster.mqtt_urls, [cluster.pid(broker_id) or 0 for broker_id in cluster.broker_ids], cluster)
 
 

@@ -27,8 +27,9 @@ from typing import Final, Literal
 from chaos.interfaces import DiskOperation
 from chaos.node_lazy_file import LazyFile
 from logcluster.model.errors import StorageFailure
-from logcluster.storage.filesystem import Data, DirectoryLock, File, Filesystem
+from logcluster.storage.filesystem import Closable, Data, DirectoryLock, File, Filesystem
 from logcluster.storage.kv_store import Batch, KeyValueStore
+from logcluster.storage.posix_filesystem import PosixFilesystem
 
 OPERATIONS: Final[tuple[DiskOperation, ...]] = ("read", "write", "sync", "rename", "any")
 Area = Literal["logs", "stores"]
@@ -154,6 +155,12 @@ class HurtFilesystem:
     def __init__(self, inner: Filesystem, faults: DiskFaults) -> None:
         self._inner = inner
         self._faults = faults
+
+    def pin(self, file: File) -> None:
+        del file  # files with unsynced data stay open
+
+    def spare_descriptor(self) -> Closable:
+        return PosixFilesystem().spare_descriptor()
 
     def open(self, path: str, *, create: bool = False) -> File:
         if create:

@@ -140,6 +140,11 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return has_proof and not self.security.accept_unproven_nodes
 
     @property
+    def limits_unauthenticated_grpc(self) -> bool:
+        """Whether the gRPC port keeps requests small until a call has authenticated, for which it is relayed."""
+        return self.demands_proof_of_nodes or bool(self.external_ports)
+
+    @property
     def external_ports(self) -> dict[str, int]:
         """The external ports that this node opens, by their key in `[external]`. Empty if it opens none."""
         if not ((self.external.host or self.external.open_without_host) and self.is_broker):

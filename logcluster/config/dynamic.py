@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from difflib import get_close_matches
@@ -19,7 +19,7 @@ from typing import Any, Final, get_type_hints
 import msgspec
 
 from logcluster.config import NodeConfig
-from logcluster.config.checks import Conflict, find_conflicts
+from logcluster.config.checks import find_conflicts
 from logcluster.config.sections import Scope
 from logcluster.config.values import expected, section_types, shown
 from logcluster.core.metadata.config_keys import parse_value, unit_hint
@@ -192,24 +192,14 @@ class Resolved:
     ignored: Mapping[str, str] = field(default_factory=dict)
 
 
-def resolve(
-    static: NodeConfig,
-    *,
-    cluster: Mapping[str, str],
-    own: Mapping[str, str],
-    conflicts: Callable[[NodeConfig], Iterable[Conflict]] = find_conflicts,
-) -> Resolved:
-    """Apply the cluster-wide values and a node's own overrides to its configuration.
-
-    Args:
-        conflicts: finds the values that the node cannot use.
-    """
+def resolve(static: NodeConfig, *, cluster: Mapping[str, str], own: Mapping[str, str]) -> Resolved:
+    """Apply the cluster-wide values and a node's own overrides to its configuration."""
     usable = {CLUSTER_SOURCE: dict(cluster), BROKER_SOURCE: dict(own)}
     conflicting: dict[str, str] = {}
     while True:
         values, sources, invalid = _parse_all(usable[CLUSTER_SOURCE], usable[BROKER_SOURCE], node_id=static.node.id)
         config = with_values(static, values)
-        conflict = next(((keys, error) for keys, error in conflicts(config) if keys & values.keys()), None)
+        conflict = next(((keys, error) for keys, error in find_conflicts(config) if keys & values.keys()), None)
         if conflict is None:
             return Resolved(config, sources, {**invalid, **conflicting})
         for name in sorted(conflict[0] & values.keys()):

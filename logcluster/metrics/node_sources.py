@@ -95,7 +95,7 @@ def lane_source(lane: LaneServer) -> Source:
         sink.put("logcluster_lane_connections", statistics["connections"])
         sink.put("logcluster_lane_connections_total", statistics["connections_total"])
         sink.put("logcluster_lane_client_connections", statistics["client_connections"])
-        sink.put("logcluster_lane_client_connections_max", lane.slots.clients_max)
+        sink.put("logcluster_lane_client_connections_max", lane.slots.limit)
         sink.put("logcluster_lane_connections_refused_total", statistics["connections_refused"])
         sink.put("logcluster_lane_calls_open", statistics["calls_open"])
         sink.put("logcluster_request_memory_bytes", lane.budget.size_bytes)

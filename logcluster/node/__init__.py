@@ -24,6 +24,7 @@ from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.replication.replica_manager import ReplicaManager
 from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
+from logcluster.config.memory import scaled_to_memory
 from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.errors import LogClusterError
@@ -48,8 +49,10 @@ from logcluster.runtime.disk import DiskExecutor, ThreadedDisk
 from logcluster.runtime.entropy import Entropy, SystemEntropy
 from logcluster.runtime.event_loop import loop_kind
 from logcluster.runtime.interpreter import running_interpreter
+from logcluster.runtime.open_files import OpenFiles, divide_open_files, open_file_limit
 from logcluster.runtime.processor import Processor, SystemProcessor
-from logcluster.storage.filesystem import Filesystem
+from logcluster.storage.file_cache import FileCache
+from logcluster.storage.filesystem import SystemFilesystem
 from logcluster.storage.kv_store import KeyValueStore, RocksKeyValueStore
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.posix_filesystem import PosixFilesystem
@@ -65,6 +68,7 @@ class Node:
     Args:
         clock, entropy, disk, processor, filesystem, open_store, open_object_store, network: adapters that the
             simulator replaces.
+        open_files: the division of the open file limit; by default, of this process's limit.
         lane_only: omit the gRPC and HTTP listeners, which need real sockets.
         feature_level_max: the newest feature level that the node supports; lower it to emulate an older version.
         changes_per_entry_max: see `ControllerConfig`; a small value makes a small cluster behave like a large one.
@@ -86,7 +90,8 @@ class Node:
         entropy: Entropy | None = None,
         disk: DiskExecutor | None = None,
         processor: Processor | None = None,
-        filesystem: Filesystem | None = None,
+        filesystem: SystemFilesystem | None = None,
+        open_files: OpenFiles | None = None,
         open_store: Callable[[str], KeyValueStore] | None = None,
         open_object_store: Callable[[], ObjectStore] | None = None,
         network: LaneNetwork | None = None,
@@ -96,6 +101,8 @@ class Node:
         components: Sequence[ComponentFactory] = COMPONENTS,
         sources: Mapping[str, str] | None = None,
     ) -> None:
+        config, sources = scaled_to_memory(config, sources or {})
+        open_files = open_files or divide_open_files(config, open_file_limit())
         entropy = entropy or SystemEntropy()
         machine_clock, grace_ms = clock or SystemClock(), config.node.clock_jump_grace_ms
         self.config = config
@@ -108,7 +115,8 @@ class Node:
             entropy=entropy,
             disk=disk or ThreadedDisk(threads_max=config.data.flush_threads + 3, name=f"disk-{config.node.id}"),
             processor=processor or SystemProcessor(),
-            filesystem=filesystem or PosixFilesystem(),
+            open_files=open_files,
+            filesystem=FileCache(filesystem or PosixFilesystem(), files_max=open_files.segments_max),
             open_store=open_store or (lambda path: RocksKeyValueStore(Path(path))),
             open_object_store=open_object_store,
             network=network,
@@ -178,6 +186,8 @@ class Node:
     async def _start(self) -> None:
         """Build and start everything. The exit stack stops it in reverse order."""
         environment, stack = self._environment, self._stack
+        stack.callback(environment.filesystem.close)
+        environment.filesystem.restore_spares()
         stack.callback(environment.disk.close)
         check_not_decommissioned(environment)
         security = NodeSecurity(

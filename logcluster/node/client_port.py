@@ -14,12 +14,12 @@ from logcluster.metrics.node_sources import server_source
 from logcluster.node.component import Component, Listener
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
-from logcluster.rpc.lane.network import LaneNetwork
+from logcluster.rpc.lane.network import TcpNetwork
 from logcluster.runtime.scope import TaskScope
 
 
-def node_services(context: NodeContext, rules: PortRules, network: LaneNetwork) -> NodeServices:
-    """Collect the services for a listener. `network` applies unless the node has its own."""
+def node_services(context: NodeContext, rules: PortRules) -> NodeServices:
+    """Collect the services for a listener."""
     security = context.security
     spool = Spool(
         f"{context.config.data.dir}/spool/{rules.name}",
@@ -45,9 +45,10 @@ def node_services(context: NodeContext, rules: PortRules, network: LaneNetwork) 
         budget=context.request_budget,
         turns=context.turns,
         scope=TaskScope(rules.name),
-        network=security.network or network,
+        network=security.network or TcpNetwork(),
         ssl_context=security.tls.server_context if security.tls else None,
         connections_max=attrgetter(rules.slots_setting)(context.config),
+        shared_connections=context.shared_connections,
         is_starting=context.authentication.is_loading,
         is_isolated=context.isolation.is_isolated,
     )

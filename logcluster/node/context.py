@@ -26,6 +26,7 @@ from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
 from logcluster.core.health.evidence import Evidence
 from logcluster.core.metadata.image import MetadataImage
+from logcluster.core.rights.shared_connections import SharedConnections
 from logcluster.model.transactions import AddToTransaction
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.component import Components
@@ -38,10 +39,10 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.entropy import Entropy
 from logcluster.runtime.loop_budget import LoopBudget
-from logcluster.runtime.open_files import SharedConnections
+from logcluster.runtime.open_files import OpenFiles
 from logcluster.runtime.scope import FaultHandler
 from logcluster.runtime.turn_end import TurnEnd
-from logcluster.storage.filesystem import Filesystem
+from logcluster.storage.file_cache import FileCache
 from logcluster.storage.kv_store import KeyValueStore
 from logcluster.storage.log_manager import LogManager
 
@@ -69,7 +70,7 @@ class NodeContext:
     """For credentials, whose times are set outside the cluster."""
     entropy: Entropy
     disk: DiskExecutor
-    filesystem: Filesystem
+    filesystem: FileCache
     open_store: Callable[[str], KeyValueStore]
     open_object_store: Callable[[], ObjectStore] | None
     """Replaces the store that `tiering.url` names."""
@@ -101,6 +102,7 @@ class NodeContext:
     storage_quotas: StorageQuotas
     pools: Pools
     request_budget: RequestBudget
+    open_files: OpenFiles
     shared_connections: SharedConnections
     """The MQTT and SQS listeners assign it to their `Slots.shared`."""
 

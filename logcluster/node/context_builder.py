@@ -29,6 +29,7 @@ from logcluster.broker.requests.transactional_batches import TransactionJoiner
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.mqtt.topics import TopicMap
 from logcluster.core.replication.producer_budget import ProducerBudget
+from logcluster.core.rights.shared_connections import SharedConnections
 from logcluster.model.ids import Endpoint, TopicIdPartition
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
@@ -38,7 +39,6 @@ from logcluster.node.damage import open_or_replace
 from logcluster.node.environment import Environment
 from logcluster.node.quorum import NodeQuorum
 from logcluster.node.security import NodeSecurity
-from logcluster.node.settings import shared_connections
 from logcluster.node.transactions import TransactionLink
 from logcluster.node.voter_store import open_voter_store
 from logcluster.rpc.channels import ChannelPool
@@ -206,7 +206,8 @@ class ContextBuilder:
             storage_quotas=broker.storage_quotas,
             pools=pools,
             request_budget=budget,
-            shared_connections=shared_connections(environment.settings),
+            open_files=environment.open_files,
+            shared_connections=SharedConnections(environment.open_files.shared_max),
             produce=produce,
             fetch=self._fetch_handler(turns, access, pools),
             offsets=OffsetRequests(broker.replicas, disk=disk, access=access, confirm=self._proofs.confirm),

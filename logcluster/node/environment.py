@@ -12,9 +12,10 @@ from logcluster.rpc.lane.network import LaneNetwork
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.entropy import Entropy
+from logcluster.runtime.open_files import OpenFiles
 from logcluster.runtime.processor import Processor
 from logcluster.runtime.scope import FaultHandler
-from logcluster.storage.filesystem import Filesystem
+from logcluster.storage.file_cache import FileCache
 from logcluster.storage.kv_store import KeyValueStore
 
 
@@ -29,7 +30,8 @@ class Environment:
     entropy: Entropy
     disk: DiskExecutor
     processor: Processor
-    filesystem: Filesystem
+    open_files: OpenFiles
+    filesystem: FileCache
     open_store: Callable[[str], KeyValueStore]
     open_object_store: Callable[[], ObjectStore] | None
     """Replaces the store that `tiering.url` names."""

@@ -14,6 +14,7 @@ from logcluster.api.operations import guard
 from logcluster.metrics.node_sources import lane_source, server_source
 from logcluster.metrics.requests import MeasuringInterceptor, RequestMeasures
 from logcluster.model.errors import InvalidConfig
+from logcluster.model.limits import NEWCOMERS_MAX, NODE_CONNECTIONS_MAX
 from logcluster.node.component import DRAIN_GRACE_MS, Listener, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
@@ -23,7 +24,6 @@ from logcluster.rpc.http import HttpEndpoint
 from logcluster.rpc.interceptors import Boundary
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.lane.server import LaneServer
-from logcluster.runtime.open_files import open_files
 
 
 class NodeListeners:
@@ -92,7 +92,13 @@ def _lane_server(context: NodeContext, metrics: NodeMetrics) -> LaneServer:
         guard=guard(context.access),
         ssl=security.tls.server_context if security.tls else None,
         name=f"{'broker' if config.is_broker else 'controller'} {config.node.id}",
-        options=LaneOptions(connections_max=config.listeners.connections_max, turn_end=context.turn_end),
+        options=LaneOptions(
+            connections_max=config.listeners.connections_max,
+            node_connections_max=min(NODE_CONNECTIONS_MAX, context.open_files.reserved // 4),
+            newcomers_max=min(NEWCOMERS_MAX, context.open_files.reserved // 4),
+            turn_end=context.turn_end,
+        ),
+        shared=context.shared_connections,
         network=security.network,
         certificates=security.certificates,
         budget=context.request_budget,
@@ -111,8 +117,6 @@ def _lane_server(context: NodeContext, metrics: NodeMetrics) -> LaneServer:
 
 def _grpc_server(context: NodeContext, metrics: NodeMetrics) -> GrpcServer:
     config, security, measures = context.config, context.security, RequestMeasures("grpc")
-    limits_unauthenticated = config.demands_proof_of_nodes or bool(config.external_ports)
-    is_relayed = limits_unauthenticated or security.plain_callers is not None
     server = build_grpc_server(
         clock=context.clock,
         interceptors=(
@@ -122,11 +126,12 @@ def _grpc_server(context: NodeContext, metrics: NodeMetrics) -> GrpcServer:
         boundary=Boundary(turns=context.turns, shares=context.quotas),
         credentials=security.tls.grpc_credentials() if security.tls else None,
         reflected_services=PUBLIC_SERVICES,
-        connections_max=open_files(config).relayed_connections_left if is_relayed else config.listeners.connections_max,
+        connections_max=context.open_files.grpc_max,
+        shared=context.shared_connections,
         plain_callers=security.plain_callers,
         budget=context.request_budget,
         callers=security.grpc_callers,
-        limits_unauthenticated=limits_unauthenticated,
+        limits_unauthenticated=config.limits_unauthenticated_grpc,
     )
     pools, shares = context.pools, server.shares
     shares.buffers, shares.has_shares, shares.on_limit = pools["connection_buffers"], pools.has_shares, pools.report
@@ -149,5 +154,6 @@ def _http_server(context: NodeContext, observer: NodeObserver, metrics: NodeMetr
         ),
         open_paths={*probes, "/metrics"} if config.security.open_metrics else probes,
         ssl=security.tls.http_context() if security.tls and config.tls.http else None,
+        connections_max=context.open_files.reserved // 8,
         network=security.network,
     )

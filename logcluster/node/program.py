@@ -9,14 +9,16 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 
 from logcluster.config import NodeConfig
+from logcluster.config.dynamic import with_values
 from logcluster.model.errors import LogClusterError
 from logcluster.node import Node
 from logcluster.node.memory import following_pools
 from logcluster.observability import logs
 from logcluster.runtime import failpoints, process
 from logcluster.runtime.clock import SystemClock, block_ms
+from logcluster.runtime.memory_limit import memory_limit_bytes
 from logcluster.runtime.old_garbage import collecting_old_garbage
-from logcluster.runtime.open_files import within_open_files
+from logcluster.runtime.open_files import divide_open_files, open_file_limit, warn_of_shortage
 
 log = logs.get_logger("node")
 
@@ -56,7 +58,11 @@ def run(config: NodeConfig, sources: Mapping[str, str] | None = None, watcher: W
     """
     logs.configure(level=config.log.level, format_name=config.log.format, node_id=config.node.id)
     process.tune_memory()
-    config = within_open_files(config)
+    process.raise_open_files_limit()
+    warn_of_shortage(config, divide_open_files(config, open_file_limit()))
+    if not config.node.memory_bytes:
+        config = with_values(config, {"node.memory_bytes": memory_limit_bytes() or 0})
+        sources = {"node.memory_bytes": "default", **(sources or {})}
     failpoints.install_from_text(os.environ.get(failpoints.ENVIRONMENT_VARIABLE, ""), block_ms=block_ms)
 
     async def main() -> int:

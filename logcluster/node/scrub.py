@@ -26,7 +26,7 @@ class Scrub(Component):
         filesystem = context.filesystem
         self.reader = ScrubReader(
             filesystem,
-            open_direct if type(filesystem) is PosixFilesystem else filesystem.open,
+            open_direct if type(filesystem.system) is PosixFilesystem else filesystem.open,
             bytes_per_second=lambda: settings.current.scrub.bytes_per_second_max,
             clock=context.clock,
             disk=context.disk,

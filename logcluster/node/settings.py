@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from logcluster.broker.metadata.known_rights import is_registered
-from logcluster.config import NodeConfig
-from logcluster.config.checks import Conflict, find_conflicts
 from logcluster.config.dynamic import all_settings, as_text, resolve
 from logcluster.config.live import LiveSettings
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
-from logcluster.model.errors import InvalidConfig
 from logcluster.node.context import NodeContext
 from logcluster.observability import logs
-from logcluster.runtime.open_files import SharedConnections, open_files
 
 log = logs.get_logger("node")
 
@@ -53,7 +49,7 @@ class SettingsFollower:
         self._applied = cluster, own
         settings = self._settings
         before, ignored_before = settings.current, settings.ignored
-        settings.update(resolve(settings.static, cluster=cluster, own=own, conflicts=_conflicts))
+        settings.update(resolve(settings.static, cluster=cluster, own=own))
         for name, setting in all_settings().items():
             value = setting.value_in(settings.current)
             if value != setting.value_in(before):
@@ -61,28 +57,3 @@ class SettingsFollower:
         for name, reason in settings.ignored.items():
             if ignored_before.get(name) != reason:
                 log.warning("setting_ignored", setting=name, reason=reason)
-
-
-def shared_connections(settings: LiveSettings) -> SharedConnections:
-    """Return the common limit of the MQTT and SQS ports. It follows the settings."""
-    shared = SharedConnections(open_files(settings.current).shared_connections)
-    settings.watch(
-        lambda current: (current.listeners.connections_max, current.mqtt.connections_max, current.sqs.connections_max),
-        lambda _: shared.resize(open_files(settings.current).shared_connections),
-    )
-    return shared
-
-
-def _conflicts(config: NodeConfig) -> Iterator[Conflict]:
-    yield from find_conflicts(config)
-    files = open_files(config)
-    if files.shortage:
-        message = f"the open file limit of {files.limit:,} allows only {files.connections_left:,} connections per port"
-        keys = {"listeners.connections_max"}
-        if files.mqtt_connections_max:
-            message += f" and {files.mqtt_connections_left:,} MQTT connections"
-            keys.add("mqtt.connections_max")
-        if files.sqs_connections_max:
-            message += f" and {files.sqs_connections_left:,} SQS connections"
-            keys.add("sqs.connections_max")
-        yield keys, InvalidConfig(message)

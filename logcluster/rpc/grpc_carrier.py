@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import grpc
 
+from logcluster.core.rights.shared_connections import SharedConnections
 from logcluster.model import limits
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.grpc_backlog import GrpcBacklog
@@ -228,6 +229,7 @@ def build_grpc_server(  # noqa: PLR0913 - everything that a port has
     callers: GrpcCallers | None = None,
     budget: RequestBudget | None = None,
     limits_unauthenticated: bool = False,
+    shared: SharedConnections | None = None,
 ) -> GrpcServer:
     """Build a server; register services on it, then `start`.
 
@@ -240,13 +242,16 @@ def build_grpc_server(  # noqa: PLR0913 - everything that a port has
         callers: says who makes a call; by default as its connection tells.
         budget: memory for requests, shared with the node's other ports.
         limits_unauthenticated: relay connections, to keep requests small until a call has authenticated.
+        shared: counts the connections with those of the other ports, if they are relayed.
     """
     boundary = boundary or Boundary()
     callers = callers or GrpcCallers()
     budget, links, backlog = budget or RequestBudget(), GrpcLinks(), GrpcBacklog()
     is_mixed = plain_callers is not None and credentials is not None
     is_relayed = is_mixed or limits_unauthenticated
-    shares = GrpcShares(links, connections_max=connections_max, calls_max=boundary.calls_max or calls_max)
+    shares = GrpcShares(
+        links, connections_max=connections_max, calls_max=boundary.calls_max or calls_max, shared=shared
+    )
     forwarder = partial(
         GrpcForwarder,
         links=links.by_port,

@@ -9,9 +9,10 @@ from functools import partial
 from typing import Any, Final
 
 from logcluster.core.rights.pools import Pool, may_take_slot
+from logcluster.core.rights.shared_connections import SharedConnections
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import Disconnected, LogClusterError, Overloaded
-from logcluster.model.limits import KIB
+from logcluster.model.limits import KIB, RELAYED_DESCRIPTORS
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.grpc_forwarder import Link
 from logcluster.rpc.grpc_intake import GrpcLinks
@@ -31,12 +32,16 @@ class GrpcShares:
         buffers, has_shares, on_limit: set by the node, as for `LaneServer`.
     """
 
-    def __init__(self, links: GrpcLinks, *, connections_max: int, calls_max: int) -> None:
+    def __init__(
+        self, links: GrpcLinks, *, connections_max: int, calls_max: int, shared: SharedConnections | None = None
+    ) -> None:
         self.buffers: Pool | None = None
         self.has_shares: Callable[[], bool] = bool
         self.on_limit: Callable[[str, str], None] = lambda _limit, _user: None
         self._links = links
-        self._slots: ConnectionSlots[Link] = ConnectionSlots(clients_max=connections_max, nodes_max=0)
+        self._slots: ConnectionSlots[Link] = ConnectionSlots(
+            clients_max=connections_max, nodes_max=0, shared=shared, descriptors_each=RELAYED_DESCRIPTORS
+        )
         self._free_calls = self._calls_max = calls_max
         self._calls: Counter[str] = Counter()
 
@@ -82,7 +87,7 @@ class GrpcShares:
         """Count a call and its connection, and return the function that ends the call. Raises at either share."""
         if user != ANONYMOUS and not self._slots.assign(link, user):
             self.on_limit("listeners.connections_max", user)
-            raise connection_limit_error("the gRPC port", self._slots.clients_max)
+            raise connection_limit_error("the gRPC port", self._slots.limit)
         if not may_take_slot(held=self._calls[user], remaining=self._free_calls, total=self._calls_max):
             self.on_limit("grpc_calls", user)
             raise Overloaded(f"user {user!r} has reached its share of the running gRPC calls")

@@ -70,6 +70,7 @@ class HttpEndpoint:
         ssl: the server context, or None for plaintext.
         network: replaces plain TCP, for example to accept both plaintext and TLS.
         keep_alive: if False, the connection is closed after each response.
+        connections_max: a lower limit than `CONNECTIONS_MAX`.
     """
 
     def __init__(
@@ -81,7 +82,9 @@ class HttpEndpoint:
         ssl: ssl_module.SSLContext | None = None,
         network: LaneNetwork | None = None,
         keep_alive: bool = True,
+        connections_max: int | None = None,
     ) -> None:
+        self._connections_max = min(CONNECTIONS_MAX, connections_max or CONNECTIONS_MAX)
         self._pages = pages
         self._gate = gate
         self._open_paths = open_paths
@@ -123,7 +126,7 @@ class HttpEndpoint:
         if self._scope.is_closed:
             writer.close()
             return
-        if len(self._connections) >= CONNECTIONS_MAX:
+        if len(self._connections) >= self._connections_max:
             longest_silent = next(iter(self._connections))
             del self._connections[longest_silent]
             longest_silent.transport.abort()

@@ -1,107 +1,60 @@
-"""Compares a node's open file limit with its needs: one file per connection, and one or two per replica.
+"""Divides a node's open file limit between segments, clients and the node itself.
 
-A node without file descriptors can neither create segments nor accept other nodes, so clients get only the remainder.
-The MQTT and SQS ports, whose clients are many and mostly idle, draw on one share, so that an unused port costs little.
+An eighth is for segments, however many partitions there are (`storage.file_cache`). Another is reserved, so that
+clients lock out neither other nodes nor health probes. The clients of all ports share the rest, by what they use.
 """
 
 from __future__ import annotations
 
-import os
 import resource
-import sys
 from dataclasses import dataclass
 from typing import Final
 
-import msgspec
-
 from logcluster.config import NodeConfig
+from logcluster.model.limits import RELAYED_DESCRIPTORS
 from logcluster.runtime.event_log import get_logger
-from logcluster.runtime.process import raise_open_files_limit
 
-RESERVED: Final = 2_048
-"""For other nodes, newcomers, whoever asks for health and metrics, and replicas to come."""
+RESERVED_MIN: Final = 1_024
+UNLIMITED: Final = 2**30
 
 log = get_logger("node")
 
 
 @dataclass(frozen=True, slots=True)
 class OpenFiles:
-    """A node's open file limit and the number of files that it needs.
+    """The parts of an open file limit.
 
     Attributes:
-        replicas: the directories in its data directory. Each keeps its newest segment open, and others during reads.
-        connections_max: `listeners.connections_max`, for each port.
-        ports: the number of ports that the connections are counted for.
-        mqtt_connections_max: `mqtt.connections_max`, or 0 without an MQTT listener.
-        sqs_connections_max: `sqs.connections_max`, or 0 without an SQS listener.
+        segments_max: the segment files that are kept open.
+        reserved: for other nodes, connections that are yet to be admitted, the HTTP port, RocksDB and small files.
+        grpc_max: the limit of the gRPC port.
+        shared_max: for the clients of all ports. Unless gRPC connections are relayed, the node cannot count them, so
+            `grpc_max` is set aside for them instead.
+        clients_wanted: what the clients take if every port is full.
     """
 
     limit: int
-    replicas: int
-    connections_max: int
-    ports: int = 2
-    mqtt_connections_max: int = 0
-    sqs_connections_max: int = 0
+    segments_max: int
+    reserved: int
+    grpc_max: int
+    shared_max: int
+    clients_wanted: int
 
     @property
     def wanted(self) -> int:
-        return 2 * self.replicas + self.ports * self.connections_max + self._shared_wanted + RESERVED
-
-    @property
-    def _for_clients(self) -> int:
-        return max(self.limit - 2 * self.replicas - RESERVED, self.limit // 4)
-
-    @property
-    def _shared_wanted(self) -> int:
-        return self.mqtt_connections_max + self.sqs_connections_max
-
-    @property
-    def shared_connections(self) -> int:
-        """How many MQTT and SQS connections fit together: half of the clients' files, or all that the others leave."""
-        left = self._for_clients
-        return min(self._shared_wanted, max(1, left // 2, left - self.ports * self.connections_max))
-
-    def _part_of_shared(self, own_max: int, other_max: int) -> int:
-        """One port may take all shared connections except the quarter that is kept for the other port."""
-        shared = self.shared_connections
-        return min(own_max, shared - min(other_max, shared // 4))
-
-    @property
-    def mqtt_connections_left(self) -> int:
-        return self._part_of_shared(self.mqtt_connections_max, self.sqs_connections_max)
-
-    @property
-    def sqs_connections_left(self) -> int:
-        return self._part_of_shared(self.sqs_connections_max, self.mqtt_connections_max)
-
-    @property
-    def connections_left(self) -> int:
-        """The number of client connections that each port, other than the MQTT and SQS ports, can accept."""
-        left = self._for_clients - self.shared_connections
-        return max(1, min(self.connections_max, left // self.ports))
-
-    @property
-    def relayed_connections_left(self) -> int:
-        """How many connections the gRPC port can take when each is relayed, and so takes three files."""
-        others = (self.ports - 1) * self.connections_left + self.shared_connections
-        left = self.limit - 2 * self.replicas - RESERVED - others
-        return max(1, self.connections_left // 3, min(self.connections_left, left // 3))
+        """A limit under which every port can be full at once."""
+        return max((self.clients_wanted + RESERVED_MIN) * 8 // 7, self.clients_wanted * 4 // 3) + 1
 
     @property
     def shortage(self) -> str:
         """A description of the shortage, to follow "the node", or an empty string if there is none."""
-        lowered = " and ".join(
-            f"{left:,} {what} instead of {wanted:,}"
-            for left, wanted, what in (
-                (self.connections_left, self.connections_max, "client connections per port"),
-                (self.mqtt_connections_left, self.mqtt_connections_max, "MQTT connections"),
-                (self.sqs_connections_left, self.sqs_connections_max, "SQS connections"),
-            )
-            if left < wanted
-        )
-        if not lowered:
+        clients_max = self.limit - self.segments_max - self.reserved
+        if clients_max >= self.clients_wanted:
             return ""
-        return f"has an open file limit of {self.limit:,} but needs {self.wanted:,}: it will accept {lowered}"
+        return (
+            f"has an open file limit of {self.limit:,} but needs {self.wanted:,} to fill every port: "
+            f"it will accept {clients_max:,} client connections in all"
+        )
 
     @property
     def remedy(self) -> str:
@@ -111,56 +64,41 @@ class OpenFiles:
         )
 
 
-@dataclass(slots=True)
-class SharedConnections:
-    """Counts the connections of the MQTT and SQS ports, whose own limits may add up to more than fits."""
-
-    count_max: int
-    count: int = 0
-
-    def resize(self, count_max: int) -> None:
-        """Change the limit. Open connections are kept."""
-        self.count_max = count_max
+def open_file_limit(*, if_raised: bool = False) -> int:
+    """The limit of this process, or what it may raise its limit to."""
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[if_raised]
+    return UNLIMITED if limit == resource.RLIM_INFINITY else limit
 
 
-def open_files(config: NodeConfig, limit: int | None = None) -> OpenFiles:
-    """Look at the data directory; `limit` is what a process may raise its own to, unless it is given."""
-    if limit is None:
-        _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return OpenFiles(
-        limit=sys.maxsize if limit == resource.RLIM_INFINITY else limit,
-        replicas=_directories(config.data.dir),
-        connections_max=config.listeners.connections_max,
-        ports=2 + bool(config.listeners.kafka_port) + bool(config.listeners.amqp_port),
-        mqtt_connections_max=config.mqtt.connections_max if config.listeners.mqtt_port else 0,
-        sqs_connections_max=config.sqs.connections_max if config.listeners.sqs_port else 0,
+def divide_open_files(config: NodeConfig, limit: int) -> OpenFiles:
+    """Divide `limit` for a node with this configuration."""
+    listeners = config.listeners
+    segments_max, reserved = max(1, limit // 8), max(limit // 8, min(limit // 2, RESERVED_MIN))
+    clients_max = limit - segments_max - reserved
+    others = (
+        listeners.connections_max * (1 + bool(listeners.kafka_port) + bool(listeners.amqp_port))
+        + config.mqtt.connections_max * bool(listeners.mqtt_port)
+        + config.sqs.connections_max * bool(listeners.sqs_port)
     )
+    if config.limits_unauthenticated_grpc or (config.tls.is_on and config.tls.accept_plain):
+        grpc_max, shared_max = listeners.connections_max, clients_max
+        grpc_wanted = RELAYED_DESCRIPTORS * listeners.connections_max
+    else:
+        grpc_max = min(listeners.connections_max, max(1, clients_max // 6, clients_max - others))
+        shared_max, grpc_wanted = clients_max - grpc_max, listeners.connections_max
+    return OpenFiles(limit, segments_max, reserved, grpc_max, shared_max, others + grpc_wanted)
 
 
-def _directories(path: str) -> int:
-    try:
-        with os.scandir(path) as entries:
-            return sum(entry.is_dir() for entry in entries)
-    except OSError:  # it is not there yet, or its own check says what is wrong with it
-        return 0
-
-
-def within_open_files(config: NodeConfig) -> NodeConfig:
-    """Allow this process as many open files as it can have; returns the configuration with no more clients than fit."""
-    found = open_files(config, raise_open_files_limit())
-    if not found.shortage:
-        return config
-    log.warning(
-        "open_files_limit_low",
-        limit=found.limit,
-        wanted=found.wanted,
-        connections_max=found.connections_left,
-        mqtt_connections_max=found.mqtt_connections_left,
-        sqs_connections_max=found.sqs_connections_left,
-        hint=found.remedy,
-    )
-    listeners = msgspec.structs.replace(config.listeners, connections_max=found.connections_left)
-    mqtt_left = found.mqtt_connections_left or config.mqtt.connections_max
-    mqtt = msgspec.structs.replace(config.mqtt, connections_max=mqtt_left)
-    sqs = msgspec.structs.replace(config.sqs, connections_max=found.sqs_connections_left or config.sqs.connections_max)
-    return msgspec.structs.replace(config, listeners=listeners, mqtt=mqtt, sqs=sqs)
+def warn_of_shortage(config: NodeConfig, files: OpenFiles) -> None:
+    """Log it if the ports cannot all be full at once."""
+    if files.shortage:
+        listeners = config.listeners
+        log.warning(
+            "open_files_limit_low",
+            limit=files.limit,
+            wanted=files.wanted,
+            connections_max=min(files.shared_max, listeners.connections_max),
+            mqtt_connections_max=min(files.shared_max, config.mqtt.connections_max) if listeners.mqtt_port else 0,
+            sqs_connections_max=min(files.shared_max, config.sqs.connections_max) if listeners.sqs_port else 0,
+            hint=files.remedy,
+        )

@@ -17,6 +17,7 @@ from logcluster.api.connections.spool import Spool
 from logcluster.broker.authentication.logins import ClientLogins
 from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.core.rights.shared_connections import SharedConnections
 from logcluster.model.limits import CLIENT_CONNECTIONS_MAX
 from logcluster.rpc.certificates import Certificates
 from logcluster.rpc.lane.network import LaneNetwork, LaneProtocol, Listener, TcpNetwork
@@ -70,6 +71,7 @@ class NodeServices:
     network: LaneNetwork = field(default_factory=TcpNetwork)
     ssl_context: ssl.SSLContext | None = None
     connections_max: int = CLIENT_CONNECTIONS_MAX
+    shared_connections: SharedConnections = field(default_factory=SharedConnections)
     is_starting: Callable[[], bool] = bool
     is_isolated: Callable[[], bool] = bool
 
@@ -102,7 +104,7 @@ class ClientListener(ABC):
         self.clock, self.turns, self.scope = services.clock, services.turns, services.scope
         self.quotas, self.budget, self.pools = services.quotas, services.budget, services.pools
         self.buffers = services.pools["delivery_buffers" if rules.pushes else "connection_buffers"]
-        self.slots: Slots[Connection] = Slots(services.connections_max)
+        self.slots: Slots[Connection] = Slots(services.connections_max, services.shared_connections)
         self.space = memoryview(bytearray(rules.read_bytes_max))
         self.accepted_total = self.refused_total = self.ended_total = self.incidents = self.rights_version = 0
         self._accept = accept
@@ -121,7 +123,8 @@ class ClientListener(ABC):
 
     @property
     def connections_max(self) -> int:
-        return self.slots.count_max
+        """The most connections that the setting and the open file limit allow."""
+        return min(self.slots.count_max, self.slots.shared.port_max)
 
     @abstractmethod
     def log_refusal(self) -> None:

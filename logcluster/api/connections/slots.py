@@ -2,32 +2,31 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter, OrderedDict
 
 from logcluster.core.rights.pools import may_take_slot
-from logcluster.runtime.open_files import SharedConnections
+from logcluster.core.rights.shared_connections import SharedConnections
 
 
 class Slots[Connection]:
     """In the last tenth of the slots, a user gets one only while it holds fewer than remain.
 
     Attributes:
-        shared: a second limit, which other ports count towards too. Replace it before the first connection.
+        shared: a second limit, which other ports count towards too.
         users: the user of each connection, or None before its login.
         displaceable: the connections without a user that may lose their slot to a new one, oldest first.
     """
 
-    def __init__(self, count_max: int) -> None:
+    def __init__(self, count_max: int, shared: SharedConnections | None = None) -> None:
         self.count_max = count_max
-        self.shared = SharedConnections(sys.maxsize)
+        self.shared = shared or SharedConnections()
         self.users: dict[Connection, str | None] = {}
         self.displaceable: OrderedDict[Connection, None] = OrderedDict()
         self._held: Counter[str | None] = Counter()
 
     @property
     def free_count(self) -> int:
-        return min(self.count_max - len(self.users), self.shared.count_max - self.shared.count)
+        return min(self.count_max - len(self.users), self.shared.free_for(len(self.users)))
 
     def add(self, connection: Connection) -> bool:
         """Give a new connection a slot, if one is free."""

@@ -235,9 +235,9 @@ def in_use(directory: Path) -> bool:
 
 def open_files(config: NodeConfig) -> Check:
     """Whether a node that is started from here may open enough."""
-    from logcluster.runtime.open_files import open_files as look
+    from logcluster.runtime.open_files import divide_open_files, open_file_limit
 
-    name, files = "open-files", look(config)
+    name, files = "open-files", divide_open_files(config, open_file_limit(if_raised=True))
     if files.shortage:
         return warned(name, "", f"the node {files.shortage}", files.remedy)
     return passed(name, "", f"the limit allows the {files.wanted:,} open files that the node needs")

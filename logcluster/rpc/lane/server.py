@@ -17,6 +17,7 @@ from typing import Any, Final
 import grpc
 
 from logcluster.core.rights.pools import Pool
+from logcluster.core.rights.shared_connections import SharedConnections
 from logcluster.model import errors
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.probes import probe
@@ -80,12 +81,16 @@ class LaneServer:
         network: LaneNetwork | None = None,
         certificates: Certificates | None = None,
         budget: RequestBudget | None = None,
+        shared: SharedConnections | None = None,
     ) -> None:
         self.budget = budget or RequestBudget()
         self.options = options = (options or LaneOptions()).of_server(calls_max)
         self.name = name
         self.slots: ConnectionSlots[ServerConnection] = ConnectionSlots(
-            clients_max=options.connections_max, nodes_max=options.node_connections_max
+            clients_max=options.connections_max,
+            nodes_max=options.node_connections_max,
+            newcomers_max=options.newcomers_max,
+            shared=shared,
         )
         self.boundary = boundary or Boundary()
         self.connected = connected
@@ -99,7 +104,7 @@ class LaneServer:
         self.connections_total = 0
         self.overloaded_status = error_status(errors.Overloaded(calls_max=options.calls_max))
         self.stopping_status = error_status(errors.ShuttingDown())
-        self.full_status = error_status(connection_limit_error(name, options.connections_max))
+        self.full_status = error_status(connection_limit_error(name, self.slots.limit))
         self.measures: CallMeasures | None = None
         """To be set before the first call: methods are bound to their measures once."""
         self.buffers: Pool | None = None
@@ -254,11 +259,11 @@ class LaneServer:
     def set_connections_max(self, connections_max: int) -> None:
         """Change the limit of client connections. Those that are open stay open."""
         self.slots.clients_max = connections_max
-        self.full_status = error_status(connection_limit_error(self.name, connections_max))
+        self.full_status = error_status(connection_limit_error(self.name, self.slots.limit))
 
     def _tell_refusals(self) -> None:
         if self._refusals_told.is_due():
-            refused, limit = self.slots.refused_total, self.slots.clients_max
+            refused, limit = self.slots.refused_total, self.slots.limit
             log.warning("connections_refused", refused_total=refused, connections_max=limit)
 
     def _look_at_certificates(self) -> None:

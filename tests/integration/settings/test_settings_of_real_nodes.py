@@ -16,9 +16,7 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture(scope="module")
 def cluster():
-    # With the defaults of MQTT and SQS, a modest open-file limit would lower `listeners.connections_max`.
-    few = {"connections_max": 1}
-    with Cluster.sync(1, settings={"groups": {"members_max": 7}, "mqtt": few, "sqs": few}) as running:
+    with Cluster.sync(1, settings={"groups": {"members_max": 7}}) as running:
         assert running.add(rack="b") == 1
         yield running
 

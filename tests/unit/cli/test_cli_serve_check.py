@@ -129,7 +129,7 @@ def test_too_few_open_files_are_a_warning(node: NodePlan, monkeypatch: pytest.Mo
 
     assert (exit_code, told["warnings"]) == (0, 2)  # the data directory does not exist yet, either
     text = CliRunner().invoke(app, ["serve", "--check", "--config", str(node.config_path)]).stdout
-    assert "warning: the node has an open file limit of 4,096 but needs 48,432: it will accept 256 client" in text
+    assert "warning: the node has an open file limit of 4,096 but needs 72,769 to fill every port" in text
 
 
 def test_each_of_several_processes_is_looked_at(node: NodePlan) -> None:

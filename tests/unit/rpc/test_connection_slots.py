@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from logcluster.rpc.lane.connection_slots import NEWCOMERS_MAX, PROOF, ConnectionSlots
+from logcluster.model.limits import NEWCOMERS_MAX
+from logcluster.rpc.lane.connection_slots import PROOF, ConnectionSlots
 
 PUBLIC, INTERNAL = "/logcluster.v1.DataService/Produce", "/logcluster.internal.v1.RaftService/Vote"
 

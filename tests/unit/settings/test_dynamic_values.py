@@ -83,13 +83,14 @@ def test_a_value_of_another_version_is_ignored_and_can_be_removed():
     assert check({"data.reserve_bytes": "1"}, unset=["log.future"], stored={None: stored})
 
 
-def test_an_override_that_the_node_cannot_use_gives_way_to_the_cluster_wide_value():
+def test_an_override_that_the_node_cannot_use_gives_way_to_the_cluster_wide_value(monkeypatch):
     name = "listeners.connections_max"
 
     def conflicts(config):
         return [({name}, InvalidConfig("too many"))] if config.listeners.connections_max > 5_000 else []
 
-    resolved = resolve(CONFIG, cluster={name: "10"}, own={name: "9000"}, conflicts=conflicts)
+    monkeypatch.setattr("logcluster.config.dynamic.find_conflicts", conflicts)
+    resolved = resolve(CONFIG, cluster={name: "10"}, own={name: "9000"})
     assert (resolved.config.listeners.connections_max, resolved.ignored) == (10, {name: "too many"})
 
 
