@@ -64,4 +64,5 @@ def draw_world_options(rng: random.Random, *, brokers: int) -> WorldOptions:
         restart_delay_ms=restart_delay_ms,
         work_factor=work_factor,
         changes_per_entry_max=changes_per_entry_max,
+        segments_open_max=rng.choice((1, 4, 1_000)),
     )

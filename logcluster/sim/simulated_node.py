@@ -7,6 +7,7 @@ the node is marked to stay down.
 from __future__ import annotations
 
 from copy import deepcopy
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
@@ -16,6 +17,7 @@ from logcluster.config import NodeConfig
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node import Node
+from logcluster.runtime.open_files import UNLIMITED, divide_open_files
 from logcluster.runtime.processor import IdleProcessor
 from logcluster.sim.clock import SimulatedClock
 from logcluster.sim.disk import SimulatedDisk
@@ -38,6 +40,8 @@ STOP_TIMEOUT_MS: Final = 30_000
 DATA_DIRECTORY: Final = "/data"
 _DAMAGED_STORE_MARK: Final = "damaged"
 """Stores are not on the simulated disk. A damaged one is represented there by a directory with this entry."""
+OTHER_DESCRIPTORS_MAX: Final = 32
+"""What a node may open beside its segments. Simulated connections take no descriptors."""
 
 State = Literal["down", "starting", "running", "stopping"]
 
@@ -276,13 +280,16 @@ class SimulatedNode:
             return StoreHandle(self._store(path.rpartition("/")[2]), self.disk, path)
 
         open_objects = self._world.open_object_store
+        config, segments_max = self._config(), self._world.options.segments_open_max
+        self.disk.descriptors_max = segments_max + OTHER_DESCRIPTORS_MAX
         return Node(
-            self._config(),
+            config,
             clock=self.clock,
             entropy=process.entropy,
             disk=SimulatedDiskExecutor(self._disk_rng, lambda: self.disk_latency_ms, lambda: self.is_disk_hung),
             processor=IdleProcessor(),
             filesystem=self.disk,
+            open_files=replace(divide_open_files(config, UNLIMITED), segments_max=segments_max),
             open_store=open_store,
             open_object_store=None if open_objects is None else partial(open_objects, self.node_id),
             network=process.network,

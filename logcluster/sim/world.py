@@ -57,6 +57,7 @@ class WorldOptions:
         feature_level_max: the highest feature level of the version that nodes run initially.
         work_factor: how much slower record and partition work is than on a real machine. With 0 it takes no time.
         changes_per_entry_max: see `ControllerConfig`.
+        segments_open_max: the number of segment files that a node keeps open.
         serves_kafka: whether every node also has a Kafka listener.
         serves_amqp: whether every node also has an AMQP listener.
         serves_mqtt: whether every node also has an MQTT listener.
@@ -78,6 +79,7 @@ class WorldOptions:
     feature_level_max: int = FEATURE_LEVEL_MAX
     work_factor: float = 0.0
     changes_per_entry_max: int = CHANGES_PER_ENTRY_MAX
+    segments_open_max: int = 1_000
     serves_kafka: bool = False
     serves_amqp: bool = False
     serves_mqtt: bool = False

@@ -66,7 +66,7 @@ class StageOptions:
         brokers: the number of nodes. Each is both broker and controller.
         machines, racks: as in `WorldOptions`.
         settings: configuration keys that override the stage's defaults.
-        feature_level_max, work_factor, serves_kafka, serves_mqtt: as in `WorldOptions`.
+        feature_level_max, work_factor, segments_open_max, serves_kafka, serves_mqtt: as in `WorldOptions`.
     """
 
     brokers: int = 3
@@ -75,6 +75,7 @@ class StageOptions:
     settings: Mapping[str, Any] = field(default_factory=dict)
     feature_level_max: int = FEATURE_LEVEL_MAX
     work_factor: float = 0.0
+    segments_open_max: int = WorldOptions.segments_open_max
     serves_kafka: bool = False
     serves_mqtt: bool = False
 
@@ -98,6 +99,7 @@ class Stage:
                 disk_latency_ms=(0.1, 0.5),
                 feature_level_max=options.feature_level_max,
                 work_factor=options.work_factor,
+                segments_open_max=options.segments_open_max,
                 serves_kafka=options.serves_kafka,
                 serves_mqtt=options.serves_mqtt,
             ),
