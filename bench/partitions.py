@@ -1,6 +1,6 @@
 """Measures three brokers with thousands of partitions. Prints one JSON object.
 
-    python bench/partitions.py [create] [failover] [restart] [idle] [--partitions 3000] [--kills 3]
+    python bench/partitions.py [create] [failover] [restart] [idle] [full] [--partitions 3000] [--kills 3]
 
 create    the longest wait of another program's writer, on another topic, while a topic of so many partitions is
           created and each of them written to
@@ -8,6 +8,8 @@ failover  a broker that leads a third of them is killed with -9: until a record 
           from a producer that has written before
 restart   a broker is stopped with SIGTERM and started again, then all are stopped at once
 idle      CPU time and memory of brokers with 10,000 partitions that nobody uses
+full      brokers with 10,000 replicas and 5,000 Kafka connections each, under a limit of 8,192 open files: every
+          partition is written to three times and read, while each connection makes a request every 10 seconds
 
 Each part has a cluster of its own. `loop_lag_ms_max` is a bound that the worst lag of an event loop kept, as
 `logcluster_event_loop_lag_seconds` has them, of all brokers that live through the part.
@@ -18,11 +20,17 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import re
+import resource
+import socket
+import struct
 import sys
 import time
 import urllib.request
 from asyncio.subprocess import PIPE
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import AsyncExitStack
+from pathlib import Path
 from typing import Any
 
 import logcluster
@@ -35,6 +43,10 @@ from logcluster.testing import Cluster
 Figures = dict[str, Any]
 IDLE_PARTITIONS = 10_000
 IDLE_SECONDS = 20
+FULL_OPEN_FILES = 8_192
+FULL_CONNECTIONS = 5_000
+FULL_REQUEST_INTERVAL_S = 10
+API_VERSIONS = struct.pack(">ihhih", 10, 18, 0, 1, -1)
 WRITES_PER_S = 100
 TIMEOUT_MS = 300_000
 
@@ -231,11 +243,74 @@ async def idle(_partitions: int, _kills: int) -> Figures:
         }
 
 
+def hold_connections(port: int) -> None:
+    """What a process of its own does: connect, print a line, and make Kafka requests until it is terminated."""
+
+    def ask(connection: socket.socket) -> None:
+        connection.sendall(API_VERSIONS)
+        (size,) = struct.unpack(">i", connection.recv(4, socket.MSG_WAITALL))
+        connection.recv(size, socket.MSG_WAITALL)
+
+    connections = []
+    for _ in range(FULL_CONNECTIONS):
+        connections.append(socket.create_connection(("127.0.0.1", port)))
+        ask(connections[-1])
+    print(len(connections), flush=True)
+    while True:
+        for number, connection in enumerate(connections):
+            ask(connection)
+            if number % 50 == 0:
+                time.sleep(50 * FULL_REQUEST_INTERVAL_S / FULL_CONNECTIONS)
+
+
+def held_loops(cluster: Cluster) -> list[str]:
+    """The turns above 100 ms that the brokers have logged, at most one per broker and second."""
+    lines = (line for broker_id in cluster.broker_ids for line in cluster.logs(broker_id).splitlines())
+    return [line for line in lines if "event_loop_held" in line]
+
+
+async def full(_partitions: int, _kills: int) -> Figures:
+    """Measure brokers with more partitions and connections than open files. It lowers this process's limit for good."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (FULL_OPEN_FILES, FULL_OPEN_FILES))
+    settings = {"listeners": {"connections_max": FULL_CONNECTIONS}}
+    async with Cluster(settings=settings) as cluster, cluster.client() as client, AsyncExitStack() as stack:
+        held_at_start, lags = set(held_loops(cluster)), LoopLags(cluster)
+        await lags.look()
+        holders = []
+        for broker_id in cluster.broker_ids:
+            command = [sys.executable, __file__, "--hold-connections", str(cluster.node(broker_id).ports.kafka)]
+            holders.append(await asyncio.create_subprocess_exec(*command, stdout=PIPE))
+            stack.push_async_callback(holders[-1].wait)
+            stack.callback(holders[-1].terminate)
+        counts = [int(await holder.stdout.readline()) for holder in holders if holder.stdout is not None]
+        await create_topic(client, "large", IDLE_PARTITIONS)
+        rounds_ms = []
+        async with client.producer(delivery_timeout_ms=TIMEOUT_MS) as producer:
+            for _ in range(3):
+                waits = await write_everywhere(producer, "large", range(IDLE_PARTITIONS), time.perf_counter())
+                rounds_ms.append(round(waits[-1]))
+        async with client.consumer("large", start="earliest", until="end") as consumer:
+            read_count = len([record async for record in consumer])
+        await asyncio.sleep(FULL_REQUEST_INTERVAL_S)  # and two checkpoints
+        processes = [Path(f"/proc/{cluster.pid(broker_id)}") for broker_id in cluster.broker_ids]
+        peaks_kib = [int(re.findall(r"VmHWM:\s*(\d+)", (one / "status").read_text())[0]) for one in processes]
+        return {
+            "connections": [n for n, holder in zip(counts, holders, strict=True) if holder.returncode is None],
+            "each_written_ms": rounds_ms,
+            "records_read": read_count,
+            "open_files_max": max(len(list((one / "fd").iterdir())) for one in processes),
+            "broker_peak_rss_mib_max": max(peaks_kib) // 1024,
+            "loop_lag_ms_max": await lags.look(),
+            "turns_above_100_ms": [line for line in held_loops(cluster) if line not in held_at_start],
+        }
+
+
 PARTS: dict[str, Callable[[int, int], Awaitable[Figures]]] = {
     "create": create,
     "failover": failover,
     "restart": restart,
     "idle": idle,
+    "full": full,
 }
 
 
@@ -245,13 +320,16 @@ def main() -> None:
     parser.add_argument("--partitions", type=int, default=3_000)
     parser.add_argument("--kills", type=int, default=3)
     parser.add_argument("--write-beside", metavar="BOOTSTRAP", help=argparse.SUPPRESS)
+    parser.add_argument("--hold-connections", metavar="PORT", type=int, help=argparse.SUPPRESS)
     options = parser.parse_args()
+    if options.hold_connections:
+        hold_connections(options.hold_connections)
     if options.write_beside:
         asyncio.run(write_beside(options.write_beside))
         return
     result: Figures = {"machine": machine_facts(), "partitions": options.partitions}
     try:
-        for part in options.parts or PARTS:
+        for part in sorted(options.parts or PARTS, key=lambda part: part == "full"):
             result[part] = asyncio.run(PARTS[part](options.partitions, options.kills))
     finally:
         print(json.dumps(result, indent=2))
