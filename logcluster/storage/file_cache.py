@@ -7,8 +7,8 @@ Invariants:
     A handle always reaches the file that it opened. Before a name is changed, its handles get descriptors for good.
     A sync never misses a write error. Linux keeps the error with the inode and reports it to a new descriptor only
     until some sync has received it, and it may forget an inode that nothing refers to (PostgreSQL's "fsyncgate").
-    So a file with unsynced data is pinned before it loses a descriptor, and a handle that was opened again also takes
-    the result of every other sync of its file.
+    So a file with unsynced data is pinned before it loses a descriptor, and from then on each sync of it also
+    takes the results of the others.
 
 If the process runs out of descriptors all the same, the cache closes idle ones, and then spare ones that it holds for
 this purpose. A change of several steps, such as a truncation, can then finish.
@@ -44,7 +44,7 @@ SyncResults = Mapping[int, OSError | None]
 class _Inode:
     """What the handles of one file share. `lock` guards all of it, and the descriptors of the handles."""
 
-    __slots__ = ("error", "handles", "is_dirty", "is_fixed", "lock", "path", "pin", "sync_count")
+    __slots__ = ("error", "handles", "is_dirty", "is_fixed", "lock", "path", "pin", "sync_count", "was_released")
 
     def __init__(self, path: str, *, is_fixed: bool) -> None:
         self.path = path
@@ -56,6 +56,7 @@ class _Inode:
         self.is_dirty = False
         """Set without the lock after each write, while the handle is still in use."""
         self.sync_count = 0
+        self.was_released = False
         self.pin: Closable | None = None
         self.error: OSError | None = None
 
@@ -72,14 +73,14 @@ class CachedFile:
     One of them therefore sees the other, and an append needs no lock.
     """
 
-    __slots__ = ("_cache", "_file", "_inode", "_is_closed", "_users", "_was_released")
+    __slots__ = ("_cache", "_file", "_inode", "_is_closed", "_users")
 
     def __init__(self, cache: FileCache, inode: _Inode) -> None:
         self._cache = cache
         self._inode = inode
         self._file: File | None = None
         self._users: list[None] = []
-        self._is_closed = self._was_released = False
+        self._is_closed = False
 
     @property
     def system(self) -> SystemFilesystem:
@@ -173,7 +174,7 @@ class CachedFile:
                 self._file = file
                 return False
             probe("storage.file_cache.released")
-            self._was_released = True
+            inode.was_released = True
             self._cache.forget_descriptor(self)
             try:
                 file.close()
@@ -216,10 +217,10 @@ class CachedFile:
             self._cache.sync_ended.notify_all()
 
     def missed_error(self) -> OSError | None:
-        """After a sync: the error that another one has received, if this descriptor is too new to have seen it."""
+        """After a sync: the error that another sync, or a close, has received before this descriptor could see it."""
         inode = self._inode
         # ablation write-error-of-a-released-file: True
-        if not self._was_released:
+        if not inode.was_released:
             return None
         with self._cache.sync_ended:
             self._cache.sync_ended.wait_for(lambda: not inode.sync_count)

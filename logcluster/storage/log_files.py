@@ -218,7 +218,8 @@ class LogFiles:
         failpoint("storage.log.roll.before_trim")
         active.trim()
         self._unsynced[active.base_offset] = active
-        self._unindexed.append(active)
+        if active not in self._unindexed:  # a roll that was refused is repeated
+            self._unindexed.append(active)
 
     # -- flush ------------------------------------------------------------------------------------------------------
 
