@@ -22,6 +22,8 @@ from logcluster.storage.filesystem import Data, File, join
 _BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
 _NS_PER_MS = 1_000_000
 _NO_PREALLOCATION = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
+_NO_ACCESS_TIME = getattr(os, "O_NOATIME", 0)
+"""Or every pin would write the inode, and could wait for the filesystem's journal."""
 _PROBE_FILE = "preallocation.tmp"
 _PROBE_SIZE_BYTES = 4096
 _C_LIBRARY = ctypes.CDLL(None, use_errno=True)
@@ -167,7 +169,10 @@ class PosixFilesystem:
 
     def open(self, path: str, *, create: bool = False) -> PosixFile:
         flags = os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0)
-        return PosixFile(path, os.open(path, flags, 0o644))
+        try:
+            return PosixFile(path, os.open(path, flags | _NO_ACCESS_TIME, 0o644))
+        except PermissionError:  # only the file's owner may use that flag
+            return PosixFile(path, os.open(path, flags, 0o644))
 
     def pin(self, file: File) -> PosixPin | None:
         if sys.platform != "linux" or not isinstance(file, PosixFile) or len(_pinned) >= _PINS_MAX:
