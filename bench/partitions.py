@@ -79,8 +79,8 @@ class LoopLags:
         return worst
 
 
-async def create_topic(client: Client, name: str, partitions: int) -> None:
-    await client.admin.create_topic(name, partitions=partitions, replication_factor=3, timeout_ms=TIMEOUT_MS)
+async def create_topic(client: Client, name: str, partitions: int, replicas: int = 3) -> None:
+    await client.admin.create_topic(name, partitions=partitions, replication_factor=replicas, timeout_ms=TIMEOUT_MS)
 
 
 async def write_everywhere(producer: Producer, topic: str, partitions: Iterable[int], begin: float) -> list[float]:
@@ -272,8 +272,13 @@ def held_loops(cluster: Cluster) -> list[str]:
 async def full(_partitions: int, _kills: int) -> Figures:
     """Measure brokers with more partitions and connections than open files. It lowers this process's limit for good."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (FULL_OPEN_FILES, FULL_OPEN_FILES))
+    return {"one_broker": await fill(1), "three_brokers": await fill(3)}
+
+
+async def fill(brokers: int) -> Figures:
+    """Measure one cluster for `full`. Brokers that wait for a core have longer turns, so a single one is shown too."""
     settings = {"listeners": {"connections_max": FULL_CONNECTIONS}}
-    async with Cluster(settings=settings) as cluster, cluster.client() as client, AsyncExitStack() as stack:
+    async with Cluster(brokers, settings=settings) as cluster, cluster.client() as client, AsyncExitStack() as stack:
         held_at_start, lags = set(held_loops(cluster)), LoopLags(cluster)
         await lags.look()
         holders = []
@@ -283,7 +288,7 @@ async def full(_partitions: int, _kills: int) -> Figures:
             stack.push_async_callback(holders[-1].wait)
             stack.callback(holders[-1].terminate)
         counts = [int(await holder.stdout.readline()) for holder in holders if holder.stdout is not None]
-        await create_topic(client, "large", IDLE_PARTITIONS)
+        await create_topic(client, "large", IDLE_PARTITIONS, brokers)
         rounds_ms = []
         async with client.producer(delivery_timeout_ms=TIMEOUT_MS) as producer:
             for _ in range(3):
