@@ -230,7 +230,7 @@ def _close(database: rocksdict.Rdict) -> None:
 def _read_all(database: rocksdict.Rdict) -> None:
     """Verify the checksums of the blocks that hold current keys."""
     options = rocksdict.ReadOptions()
-    options.fill_cache(False)
+    options.fill_cache(False)  # type: ignore[call-arg]  # the stub lacks the argument
     iterator = database.iter(options)
     try:
         iterator.seek_to_first()

@@ -39,7 +39,7 @@ from logcluster.storage.log_files import LogFiles
 from logcluster.storage.log_flush import PendingFlush
 from logcluster.storage.log_health import LogHealth, out_of_range, storage_failure
 from logcluster.storage.log_history import LogHistory
-from logcluster.storage.log_reader import NOT_THE_DISK, LogReader
+from logcluster.storage.log_reader import LogReader
 from logcluster.storage.log_retention import DeletedSegment, Release, count_deletable, must_roll
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.recovery import LogRecovery, RecoveredLog, RecoveryContext
@@ -692,7 +692,7 @@ class PartitionLog:
             try:
                 self._roll(active)
             except OSError as error:
-                if not is_disk_full(error) and error.errno not in NOT_THE_DISK:
+                if not (is_disk_full(error) or is_exhausted(error)):
                     raise self._health.disk_failed(error) from error
 
     def _roll_for_retention(self, active: Segment) -> None:
