@@ -199,6 +199,7 @@ class SimulatedFile:
         return bytes(self._node.volatile[position : position + size_bytes])
 
     def sync(self) -> None:
+        self._disk.before_sync(self.path)
         try:
             self._use("sync")
         except OSError as error:
@@ -259,6 +260,7 @@ class SimulatedDisk:
     Attributes:
         before_change: called with the name and path of each operation that is about to change contents or names, or to
             make a change durable. It may raise to prevent the operation.
+        before_sync: called with the path of each file, directory or store that is about to be synced, changed or not.
         now_ms: the wall clock of the machine.
         tear_probability: the probability that an unsynced write which survives a power loss is only partly kept.
     """
@@ -268,6 +270,7 @@ class SimulatedDisk:
         self.now_ms: Callable[[], int] = lambda: EPOCH_MS
         self.tear_probability = TEAR_PROBABILITY_DEFAULT
         self.before_change: Callable[[str, str], None] = lambda _operation, _path: None
+        self.before_sync: Callable[[str], None] = lambda _path: None
         self.incarnation = 0
         self.locks: dict[str, SimulatedLock] = {}
         self.counters = DiskCounters()
@@ -356,6 +359,7 @@ class SimulatedDisk:
         self._file(path).modified_ms = modified_ms
 
     def sync_dir(self, path: str) -> None:
+        self.before_sync(path)
         self.check_fault("sync_dir", path)
         directory = self._directory(path)
         if directory.pending:

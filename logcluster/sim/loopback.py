@@ -166,6 +166,10 @@ class LoopbackNetwork:
         self._listeners[endpoint] = listener
         return listener
 
+    def is_listening(self, node: str) -> bool:
+        """Whether a node has an open listener."""
+        return any(listener.node == node for listener in self._listeners.values())
+
     def remove_listener(self, listener: _LoopbackListener) -> None:
         if self._listeners.get(listener.endpoint) is listener:
             del self._listeners[listener.endpoint]

@@ -99,6 +99,8 @@ class StoreHandle:
     def write(self, batch: Batch, *, sync: bool) -> None:
         self._check()
         self._disk.before_change("store_write", self._path)
+        if sync:
+            self._disk.before_sync(self._path)
         self._store.write(batch, sync=sync)
 
     def close(self) -> None:
