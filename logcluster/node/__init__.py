@@ -242,7 +242,7 @@ class Node:
 
     def _fault(self, name: str, error: BaseException) -> None:
         if isinstance(error, LogClusterError) and "decommissioned" in error.facts:
-            mark_decommissioned(self._environment)
+            self._stack.push_async_callback(self._environment.disk.run, lambda: mark_decommissioned(self._environment))
             self._is_decommissioned = True
             self.end()
             return
