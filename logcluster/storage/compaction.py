@@ -392,11 +392,7 @@ class CompactionPass:
         self.progress.after_bytes += new.size_bytes
         yield Turn.FILES
         self._files.sync_swap()
-        if len(old) > 1:
-            yield Turn.OWNER
-            self._files.drop_merged()
-            yield Turn.FILES
-            self._files.end_merge()
+        self._files.end_merge()
 
     def _select(self, segment: Segment, header: BatchHeader, data: bytes, *, end_offset: int) -> bytes | None:
         """What is to be written of a batch; None when nothing of it stays."""

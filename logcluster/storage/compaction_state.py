@@ -79,8 +79,9 @@ class CompactionMemory:
         state = self.state
         if state.clean_offset > offset:
             probe("storage.compaction.state_lowered")
-            self._state = state.truncated(offset)
-            write_checked(self._filesystem, self._directory, COMPACTION_FILE, self._content(self._state))
+            state = state.truncated(offset)
+            write_checked(self._filesystem, self._directory, COMPACTION_FILE, self._content(state))
+            self._state = state
 
     @property
     def _temporary(self) -> str:

@@ -104,6 +104,8 @@ class LogReader:
                 if generation != segments.generation:
                     probe("storage.read.overtaken_by_cut")
                     continue  # with the segments that took the place of the old ones
+                if segments.is_changing:
+                    raise self._changing() from error
                 if isinstance(error, OSError):
                     raise self._read_failed(error) from error
                 self._health.fail(error)
@@ -125,7 +127,10 @@ class LogReader:
                 probe("storage.damage.found_by_reader")
                 self._health.fail(error)
                 raise
-        raise OffsetNotAvailable(f"the log in {self._directory} is being truncated or cleaned")
+        raise self._changing()
+
+    def _changing(self) -> OffsetNotAvailable:
+        return OffsetNotAvailable(f"the log in {self._directory} is being truncated or cleaned")
 
     def _read_failed(self, error: OSError) -> LogClusterError:
         """An unreadable file takes the replica offline, like any damage. The directory stays in service."""

@@ -312,9 +312,8 @@ class Segment:
         data = self.index.encode(self.summary(), with_transactions=self.has_transactions)
         write_whole(self._filesystem, self._directory, name, data, durable=False)
 
-    def truncate(self, left: Segment, *, next_offset: int) -> None:
-        """Drop every batch that is not in `left`, what `recount` found below the cut; durably."""
-        position = left.size_bytes
+    def truncate_file(self, position: int) -> None:
+        """Cut the file durably; on any thread. `shrink_to` is to follow."""
         file = self.open_for_append()
         with self.keeping_last_write():
             file.truncate(position)
@@ -323,13 +322,16 @@ class Segment:
         failpoint("storage.segment.truncate.before_remove_index")
         if self._filesystem.exists(self.index_path):
             self._filesystem.remove(self.index_path)
+
+    def shrink_to(self, left: Segment) -> None:
+        """Forget every batch that is not in `left`, what `recount` found below the cut."""
         self._index = left.index
-        self._allocated_bytes = self.size_bytes = position
+        self._allocated_bytes = self.size_bytes = left.size_bytes
         self.batch_count = left.batch_count
         self.first_timestamp_ms = left.first_timestamp_ms
         self.max_timestamp_ms = left.max_timestamp_ms
         self.max_timestamp_offset = left.max_timestamp_offset
-        self.next_offset = next_offset
+        self.next_offset = left.next_offset
 
     def recount(self, size_bytes: int, config: LogConfig, epochs: LeaderEpochHistory | None = None) -> Segment:
         """Index, timestamps and end of what lies below `size_bytes`, from every batch there; nothing is changed.

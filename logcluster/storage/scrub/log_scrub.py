@@ -214,7 +214,8 @@ class LogScrub:
     def complete(self, step: ScrubStep) -> bool:
         """Take the result of a step. Returns whether an index was replaced."""
         log = self.log
-        is_current = log.failure is None and step.generation == log.files.segments.generation
+        segments = log.files.segments
+        is_current = log.failure is None and step.generation == segments.generation and not segments.is_changing
         is_replaced = step.has_new_index and self._place_index(step.segment, is_current=is_current)
         if log.failure is not None or not self.is_in_place or (step.problem is not None and not is_current):
             return is_replaced
