@@ -7,8 +7,9 @@ Invariants:
     A partition without data has no directory; the first append creates it, unless a thread just did.
 
 Threads: `append`, `read_tail`, `prepare_flush`, `complete_flush` and everything that changes the log must run on the
-owner's thread (the event loop). `read`, `offset_for_timestamp`, `newest_timestamp`, `headers_from` and
-`PendingFlush.run` may run concurrently on any thread. Source: Kafka's UnifiedLog, without its recovery rule.
+owner's thread (the event loop). `read`, `offset_for_timestamp`, `newest_timestamp`, `headers_from`,
+`PendingFlush.run` and `TruncationGroup.run` may run concurrently on any thread. Methods that say that they block are
+not for an event loop. Source: Kafka's UnifiedLog, without its recovery rule.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from functools import partial
 
 from logcluster.core.replication.append_times import AppendTimes
 from logcluster.model.epochs import EpochEnd, LeaderEpochHistory
-from logcluster.model.errors import CorruptLog, DiskFull, LogClusterError, ShuttingDown
+from logcluster.model.errors import DiskFull, LogClusterError, ShuttingDown
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.invariants import InvariantViolation, invariant
 from logcluster.model.probes import probe
@@ -39,10 +40,10 @@ from logcluster.storage.log_health import LogHealth, out_of_range, storage_failu
 from logcluster.storage.log_history import LogHistory
 from logcluster.storage.log_reader import LogReader
 from logcluster.storage.log_retention import DeletedSegment, Release, count_deletable, must_roll
+from logcluster.storage.log_truncation import Truncation, TruncationGroup
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.recovery import LogRecovery, RecoveredLog, RecoveryContext
 from logcluster.storage.segment import Segment
-from logcluster.storage.segment_set import segment_for
 from logcluster.storage.tail_cache import LogTail, TailCache
 from logcluster.storage.transaction_lookup import TransactionLookup
 
@@ -64,7 +65,7 @@ class PartitionLog:
         config: LogConfig,
         tail_cache: TailCache,
         on_failure: Callable[[PartitionLog, LogClusterError], None] | None = None,
-        before_truncation: Callable[[PartitionLog, int], None] | None = None,
+        prepare_truncations: Callable[[Sequence[Truncation]], TruncationGroup] = TruncationGroup,
         space: DiskSpace | None = None,
     ) -> None:
         metadata = recovered.metadata
@@ -85,7 +86,7 @@ class PartitionLog:
         """When the records were stored. The log's manager keeps them across restarts."""
         self.on_roll: Callable[[int], None] | None = None
         self._log_directory = log_directory
-        self._before_truncation = before_truncation
+        self._prepare_truncations = prepare_truncations
         self._health = LogHealth(self.directory, None if on_failure is None else partial(on_failure, self))
         self._history = LogHistory(metadata, recovered.leader_epochs, recovered.described_offset)
         self._history.stale_files |= recovered.stale_files
@@ -117,7 +118,7 @@ class PartitionLog:
         config: LogConfig,
         tail_cache: TailCache,
         on_failure: Callable[[PartitionLog, LogClusterError], None] | None = None,
-        before_truncation: Callable[[PartitionLog, int], None] | None = None,
+        prepare_truncations: Callable[[Sequence[Truncation]], TruncationGroup] = TruncationGroup,
         space: DiskSpace | None = None,
     ) -> PartitionLog:
         """Open the partition's directory, or prepare a log that has none yet, as is known when `context` is None.
@@ -140,7 +141,7 @@ class PartitionLog:
             config=config,
             tail_cache=tail_cache,
             on_failure=on_failure,
-            before_truncation=before_truncation,
+            prepare_truncations=prepare_truncations,
             space=space,
         )
 
@@ -322,8 +323,8 @@ class PartitionLog:
             StorageFailure: the disk failed; how much was written is unknown and the log is failed for good.
             InvariantViolation: offsets or epochs do not continue the log; nothing was written.
         """
-        if self._health.failure is not None:
-            self._health.check_usable()
+        if self._health.failure is not None or self.files.is_truncating:
+            self._check_writable()
         if headers is None:
             headers = whole_batches(data)
         end_offset, has_gap = self.log_end_offset, False
@@ -358,6 +359,20 @@ class PartitionLog:
         self._tail.append(data, headers[0].base_offset, end_offset)
         times.note(self.log_end_offset, end_offset, time_ms)
         self.log_end_offset = end_offset
+
+    def _check_writable(self) -> None:
+        self._health.check_usable()
+        invariant(not self.files.is_truncating, "a log must not change during its truncation", directory=self.directory)
+
+    def make_directory(self) -> None:
+        """Create the directory ahead of the first append, which is necessary if `files.lacks_name`; on any thread.
+
+        Raises: DiskFull, StorageFailure, as `append`.
+        """
+        try:
+            self.files.make_directory()
+        except OSError as error:
+            raise (self._disk_full() if is_disk_full(error) else self._health.disk_failed(error)) from error
 
     def _segment_for_append(self, size_bytes: int, end_offset: int, time_ms: int) -> Segment:
         """The active segment, or a new one if there is none or it must be closed."""
@@ -402,41 +417,14 @@ class PartitionLog:
             return self._health.disk_failed(error)
         probe("storage.append.undone")
         self._history.truncate_from_end(self.log_end_offset + 1)
+        return self._disk_full()
+
+    def _disk_full(self) -> DiskFull:
         return DiskFull(f"the disk of {self._log_directory} is full", path=self._log_directory)
-
-    def append_across_start(
-        self, data: bytes, headers: Sequence[BatchHeader], *, now_ms: int | None = None, producers: bytes = b""
-    ) -> None:
-        """Append to a log without data, beginning with the batch that holds the log start but begins below it.
-
-        The files begin with that batch, the log where it did: what was deleted stays hidden (KAFKA-6975). Blocks on the
-        disk. A crash in between leaves an empty log, or one that starts with the batch.
-
-        Args:
-            producers: the snapshot of the producer state below the first batch, if there is any.
-
-        Raises:
-            StorageFailure: as `append`.
-            InvariantViolation: the log has data, or the first batch does not hold the log start; nothing was written.
-        """
-        self._health.check_usable()
-        first, start_offset = headers[0], self.log_start_offset
-        invariant(
-            not self.size_bytes and first.base_offset < start_offset == self.log_end_offset <= first.last_offset,
-            "only an empty log may accept a batch that spans its start offset",
-            base_offset=first.base_offset,
-            log=repr(self),
-        )
-        probe("storage.log.begins_inside_batch")
-        periods = self.append_times.between(0, self.append_times.end_offset)
-        self.truncate_fully_and_start_at(first.base_offset, producers)
-        self.append_times.adopt(0, periods)
-        self.append(data, headers, allow_gap=True, now_ms=now_ms)
-        self.advance_log_start(start_offset)
 
     def assign_leader_epoch(self, leader_epoch: int) -> None:
         """Note that `leader_epoch` starts at the log end, although nothing is written in it yet."""
-        self._health.check_usable()
+        self._check_writable()
         self._history.assign(leader_epoch, self.log_end_offset)
 
     def _roll(self, active: Segment) -> Segment:
@@ -453,7 +441,7 @@ class PartitionLog:
     # -- flush ------------------------------------------------------------------------------------------------------
 
     def prepare_flush(self, *, with_epochs: bool = False) -> PendingFlush | None:
-        """What to sync so that everything appended so far is durable; None when all is, or a flush is under way.
+        """What to sync so that everything appended so far is durable; None when all is, or the files are in use.
 
         With `with_epochs`, what only the checkpoint waits for is written, too.
         The caller runs `PendingFlush.run` on a thread and hands it to `complete_flush` afterwards, also when it failed.
@@ -461,7 +449,7 @@ class PartitionLog:
         if self._health.failure is not None:
             self._health.check_usable()
         is_wanted = self.flushed_offset < self.log_end_offset or (with_epochs and self.is_held_back)
-        if self.files.in_flight is not None or not is_wanted:
+        if self.files.in_flight is not None or self.files.is_truncating or not is_wanted:
             return None
         return self.files.begin_flush(
             target_offset=self.log_end_offset,
@@ -506,91 +494,84 @@ class PartitionLog:
 
     # -- truncation -------------------------------------------------------------------------------------------------
 
-    def truncate_to(self, offset: int) -> int:
-        """Drop every batch that reaches beyond `offset`, durably; returns the new log end. Blocks on the disk.
+    def begin_truncation(self, offset: int) -> Truncation | None:
+        """Begin to drop every batch that reaches beyond `offset`; None if there is none.
 
-        An offset at or above the log end changes nothing; one below the log start empties the log, and so does one
-        inside the batch that holds the log start, which then stays where it is.
+        An offset below the log start empties the log, and so does one inside the batch that holds the log start, which
+        then stays where it is. The caller runs the truncation in a `TruncationGroup`, and hands it to
+        `complete_truncation` afterwards, also when it failed.
+        """
+        self._check_writable()
+        if offset >= self.log_end_offset:
+            return None
+        return self._begin_truncation(offset, is_restart=offset < self.log_start_offset, producers=b"")
+
+    def begin_restart(self, offset: int, producers: bytes = b"") -> Truncation:
+        """As `begin_truncation`, but drop everything, so that the log starts and ends at `offset`.
+
+        Args:
+            producers: the snapshot of the producer state below `offset`, if there is any.
+        """
+        self._check_writable()
+        return self._begin_truncation(offset, is_restart=True, producers=producers)
+
+    def _begin_truncation(self, offset: int, *, is_restart: bool, producers: bytes) -> Truncation:
+        _ = self.compaction.clean_offset  # loaded now, or a later load could overwrite what the thread has lowered
+        self.files.begin_truncation()
+        return Truncation(
+            key=self.topic_id_partition,
+            directory=self.directory,
+            offset=offset,
+            is_restart=is_restart,
+            producers=producers,
+            log_start_offset=self.log_start_offset,
+            config=self._config,
+            files=self.files,
+            history=self._history,
+            health=self._health,
+            snapshots=self._snapshots,
+            compaction=self.compaction,
+        )
+
+    def complete_truncation(self, truncation: Truncation) -> int:
+        """Publish what `truncation` made durable; returns the new log end.
 
         Raises:
             CorruptLog: stored data is damaged where it has to be looked at; nothing was cut, and the log is failed.
             DiskFull: there is no room to note the cut; nothing was cut.
             StorageFailure: the disk failed; the log is failed for good.
         """
-        self._health.check_usable()
-        if offset >= self.log_end_offset:
-            return self.log_end_offset
-        if offset < self.log_start_offset:
-            self.truncate_fully_and_start_at(offset)
-            return self.log_end_offset
-        segments = self._segments.segments
         try:
-            index = segment_for(segments, offset)
-            position = segments[index].find_batch(offset, self.leader_epochs)
-            left = segments[index].recount(position, self._config, self.leader_epochs)
-        except OSError as error:
-            raise self._health.disk_failed(error) from error
-        except CorruptLog as error:
-            self.fail(error)
-            raise
-        end = left.next_offset  # not within a gap: after a restart nobody would know of it
-        if end < self.log_start_offset:  # the batch that holds the log start goes
-            self.truncate_fully_and_start_at(self.log_start_offset)
-            return self.log_end_offset
+            truncation.check_durable()
+            assert truncation.last is not None
+            self.files.adopt_truncation(truncation.last, is_restart=truncation.is_restart)
+            self.log_end_offset = self.flushed_offset = end = truncation.offset
+            self.high_watermark = min(self.high_watermark, end)
+            if truncation.is_restart:
+                self.log_start_offset = end
+                self._tail.clear()
+            self._tail.truncate_to(end)
+            self._history.settle(truncation.kept_offset)
+            self.append_times.truncate(truncation.kept_offset)
+            return end
+        finally:
+            self.files.end_truncation(self.log_end_offset)
 
-        def cut() -> None:
-            self.files.cut(index, left, end)
-            self._end_at(end)
-
-        self._truncate(end, cut)
-        return self.log_end_offset
+    def truncate_to(self, offset: int) -> int:
+        """Begin, run and complete a truncation here and now; blocks. Raises: as `complete_truncation`."""
+        truncation = self.begin_truncation(offset)
+        return self.log_end_offset if truncation is None else self._truncate_now(truncation)
 
     def truncate_fully_and_start_at(self, offset: int, producers: bytes = b"") -> None:
-        """Drop everything; the log starts and ends at `offset`, durably. Blocks on the disk.
+        """Begin, run and complete a restart here and now; blocks. Raises: as `complete_truncation`."""
+        self._truncate_now(self.begin_restart(offset, producers))
 
-        Args:
-            producers: the snapshot of the producer state below `offset`, if there is any.
-
-        Raises: StorageFailure, as `truncate_to`.
-        """
-        self._health.check_usable()
-
-        def restart() -> None:
-            self._tail.clear()
-            failpoint("storage.log.restart.before_remove_segments")
-            probe("storage.truncate.everything")
-            self.files.remove_newest(self._segments.segments)
-            failpoint("storage.log.restart.before_create")
-            self._snapshots.remove_above(-1)
-            if producers:  # before the segment, without which recovery discards the snapshot and starts at 0
-                self.files.make_directory()
-                self._snapshots.write(offset, producers)
-                self._snapshots.sync(offset)
-            self._history.truncate_from_end(0)
-            self.append_times.truncate(0)
-            self.files.add_segment(offset).open_for_append().sync()
-            self.log_start_offset = offset
-            self._end_at(offset)
-
-        self._truncate(0, restart)
-
-    def _truncate(self, end: int, work: Callable[[], None]) -> None:
-        if self._before_truncation is not None:
-            self._before_truncation(self, end)
-        self.files.cut_count += 1
-        self._health.on_disk(lambda: self.compaction.truncate(end))
-        with self._segments.changing_files():
-            self._health.on_disk(work)
-
-    def _end_at(self, end: int) -> None:
-        """Bring everything else in line with the segments that are left; they are synced."""
-        self.log_end_offset = self.flushed_offset = end
-        self.high_watermark = min(self.high_watermark, end)
-        self._tail.truncate_to(end)
-        self._history.truncate_from_end(end)
-        self.append_times.truncate(end)
-        self._snapshots.remove_above(end)
-        self.files.settle(end)
+    def _truncate_now(self, truncation: Truncation) -> int:
+        invariant(self.files.in_flight is None, "a log must not be truncated during a flush", log=repr(self))
+        group = self._prepare_truncations([truncation])
+        group.run()
+        group.end()
+        return self.complete_truncation(truncation)
 
     # -- retention --------------------------------------------------------------------------------------------------
 
@@ -599,7 +580,7 @@ class PartitionLog:
 
         Raises: OffsetOutOfRange: `offset` is above the log end.
         """
-        self._health.check_usable()
+        self._check_writable()
         if offset <= self.log_start_offset:
             return False
         if offset > self.log_end_offset:
@@ -623,8 +604,11 @@ class PartitionLog:
 
         With `only_hide`, the segments are closed and the log start moves past them. A later call deletes them.
 
-        Raises: as `truncate_to`."""
+        Raises: StorageFailure: the disk failed; the log is failed for good.
+        """
         self._health.check_usable()
+        if self.files.is_truncating:
+            return []
         segments = self._segments.segments
         count = self._health.on_disk(
             lambda: count_deletable(
@@ -661,12 +645,12 @@ class PartitionLog:
     def close_hidden_segments(self, high_watermark: int) -> int | None:
         """Close the segments that lie wholly below the log start, and return their end; None if there are none.
 
-        Raises: as `truncate_to`.
+        Raises: as `apply_retention`.
         """
         self._health.check_usable()
         segments, limit = self._segments.segments, min(high_watermark, self.log_start_offset)
         last = next((one for one in reversed(segments) if one.size_bytes and one.next_offset <= limit), None)
-        if last is None:
+        if last is None or self.files.is_truncating:
             return None
         if last is segments[-1]:
             with self._segments.changing_files():
@@ -686,7 +670,7 @@ class PartitionLog:
     def write_producer_snapshot(self, offset: int, payload: bytes) -> None:
         """Keep the producer state after all batches below `offset`; not while the log has no data, or the disk no room.
 
-        Raises: StorageFailure, as `truncate_to`.
+        Raises: as `apply_retention`.
         """
         self._health.check_usable()
         if self._segments.segments:

@@ -1,15 +1,18 @@
 """Changes the files of one log, and tracks which changes are not durable yet.
 
 Only this module adds, closes, truncates and removes the segments in the log's `SegmentSet`. The log itself interprets
-offsets and epochs. Everything runs on the owner's thread; failures raise `OSError`.
+offsets and epochs. Methods run on the owner's thread, and never sync, unless they say otherwise. Failures raise
+`OSError`.
 """
 
 from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Callable, Sequence
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from typing import Any
 
 from logcluster.model.errors import LogClusterError
 from logcluster.model.invariants import invariant
@@ -17,6 +20,7 @@ from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.batch_scan import OFFSET_MAX
 from logcluster.storage.checkpoints import (
+    ABBREVIATION_MARK,
     LEADER_EPOCHS_FILE,
     PARTITION_METADATA_FILE,
     TEMPORARY_SUFFIX,
@@ -33,11 +37,11 @@ from logcluster.storage.merging import remove_merge_note, write_merge_note
 from logcluster.storage.offset_markers import GAPS, START, move_marker
 from logcluster.storage.recovery import RecoveredLog
 from logcluster.storage.segment import Segment
-from logcluster.storage.segment_set import SegmentSet
+from logcluster.storage.segment_set import SegmentSet, segment_for
 
 
 class LogFiles:
-    """The segments of a log, the small files beside them, and at most one flush in progress.
+    """The segments of a log, the small files beside them, and at most one flush or truncation in progress.
 
     Args:
         directories: the partition's directory and its parent.
@@ -49,13 +53,16 @@ class LogFiles:
         has_unsynced_active: whether the active segment has unsynced bytes; lets an append check a single flag.
         has_new_names: whether files or directories were created whose names are not durable yet.
         in_flight: the flush in progress.
-        cut_count: how often the log was truncated.
+        is_truncating: whether a truncation has begun and is not complete. It owns the files meanwhile.
+        lacks_name: whether `make_directory` has to sync, and so must be called on a thread before the first append.
+        cut_count: changes when a truncation begins, and when it ends.
         unjournaled_offset: the batch at this offset needs a flush of its own, because more than its bytes must become
             durable, such as the name of a new segment.
         sync_lock: held by the thread that runs a flush, until any failure is reported.
     """
 
     __slots__ = (
+        "_after_flush",
         "_directories",
         "_filesystem",
         "_finished",
@@ -64,6 +71,7 @@ class LogFiles:
         "_history",
         "_marked_offset",
         "_merged",
+        "_merging",
         "_metadata",
         "_trash",
         "_unindexed",
@@ -72,6 +80,8 @@ class LogFiles:
         "has_new_names",
         "has_unsynced_active",
         "in_flight",
+        "is_truncating",
+        "lacks_name",
         "segments",
         "sync_lock",
         "unjournaled_offset",
@@ -89,6 +99,9 @@ class LogFiles:
         """What `finish` has left and nobody has changed since."""
         self.has_unsynced_active = False
         self.in_flight: PendingFlush | None = None
+        self._after_flush: Callable[[], None] | None = None
+        self.is_truncating = False
+        self.lacks_name = ABBREVIATION_MARK in recovered.metadata.directory_name and not recovered.segments
         self.cut_count = 0
         self.unjournaled_offset = recovered.log_end_offset if recovered.stale_files else -1
         self.sync_lock = threading.Lock()
@@ -101,11 +114,12 @@ class LogFiles:
         self._unsynced: dict[int, Segment] = {}
         self._unindexed: list[Segment] = []
         self.has_new_names = False
-        self._trash: list[str] = []
+        self._trash: deque[str] = deque()
         self._first_segment: FirstSegment | None = None
         """Being made, or made, and not taken yet."""
         self._merged: tuple[Segment, ...] = ()
         """Segments whose batches a newer one holds, and whose files are still there."""
+        self._merging = threading.RLock()
 
     # -- write ------------------------------------------------------------------------------------------------------
 
@@ -113,7 +127,7 @@ class LogFiles:
     def is_there(self) -> bool:
         """Whether an append finds a file to write to, and need not make one."""
         first = self._first_segment
-        return self.segments.active is not None or (first is not None and first.is_made)
+        return self.segments.active is not None or self.is_truncating or (first is not None and first.is_made)
 
     def prepare_first_segment(self, base_offset: int, config: LogConfig, space: DiskSpace | None) -> FirstSegment:
         """Have the first segment made on a thread; `add_segment` takes it, or makes one itself."""
@@ -125,10 +139,12 @@ class LogFiles:
         return self._first_segment
 
     def make_directory(self) -> None:
-        """Create the partition's directory, unless it exists."""
+        """Create the partition's directory, unless it exists; on any thread."""
         self._filesystem.make_dir(self._directories[0])
         failpoint("storage.log.create.after_make_dir")
-        note_topic_name(self._filesystem, self._directories[0], self._metadata)
+        if self.lacks_name:
+            note_topic_name(self._filesystem, self._directories[0], self._metadata)
+            self.lacks_name = False
 
     def _create_first(self, base_offset: int) -> Segment:
         self.make_directory()
@@ -160,21 +176,28 @@ class LogFiles:
         self._filesystem.remove(segment.path)
         return None
 
+    def first_segment(self, base_offset: int) -> Segment:
+        """The file with which an empty log begins; on any thread."""
+        return self._take_first(base_offset) or self._create_first(base_offset)
+
     def add_segment(self, base_offset: int) -> Segment:
         """Begin a new active segment."""
         if self.segments:
             segment = self._create_segment(base_offset)
         else:
-            segment = self._take_first(base_offset) or self._create_first(base_offset)
+            segment = self.first_segment(base_offset)
             self._history.stale_files |= dict.fromkeys(HISTORY_FILES)
-        segment.has_gaps = self._history.has_gaps
-        segment.has_transactions = self._history.transactions_from < OFFSET_MAX
+        self._activate(segment)
         self.has_new_names = True
         # ablation unjournaled-names: 0
         self.unjournaled_offset = base_offset
-        self.segments.replace((), (segment,))
         self.note_unsynced(segment)
         return segment
+
+    def _activate(self, segment: Segment) -> None:
+        segment.has_gaps = self._history.has_gaps
+        segment.has_transactions = self._history.transactions_from < OFFSET_MAX
+        self.segments.replace((), (segment,))
 
     def note_unsynced(self, active: Segment) -> None:
         """The active segment is about to be written."""
@@ -260,18 +283,21 @@ class LogFiles:
         for segment in pending.segments:
             if segment is not active and segment.base_offset not in self._unsynced:
                 segment.close_file()
+        if (callback := self._after_flush) is not None:
+            self._after_flush = None
+            callback()
+
+    def after_flush(self, callback: Callable[[], None]) -> None:
+        """Call back when no flush is in progress, which may be now. Only a truncation may wait for that."""
+        if self.in_flight is None:
+            callback()
+        else:
+            self._after_flush = callback
 
     def _is_in_flight(self, segment: Segment) -> bool:
         return self.in_flight is not None and segment in self.in_flight.segments
 
     # -- remove -----------------------------------------------------------------------------------------------------
-
-    def remove_newest(self, segments: Sequence[Segment]) -> None:
-        """Drop the last segments, newest first, so that what a crash leaves is a prefix."""
-        self._finish_swap()
-        self.segments.replace(segments, ())
-        for segment in reversed(segments):
-            self._remove(segment)
 
     def remove_oldest(self, segments: Sequence[Segment]) -> None:
         """Drop the first segments, oldest first, so that what a crash leaves is contiguous."""
@@ -279,62 +305,89 @@ class LogFiles:
         self.segments.replace(segments, ())
         for segment in segments:
             failpoint("storage.log.retention.before_rename")
-            self._remove(segment)
+            self._trash.extend(segment.mark_deleted())
+            self._forget(segment)
         failpoint("storage.log.retention.after_rename")
         self.has_new_names = True
 
-    def _remove(self, segment: Segment) -> None:
-        self._trash.extend(segment.mark_deleted())
+    def _forget(self, segment: Segment) -> None:
         self._unsynced.pop(segment.base_offset, None)
         if segment in self._unindexed:
             self._unindexed.remove(segment)
         self._close_file(segment)
 
-    def cut(self, index: int, left: Segment, end: int) -> None:
-        """Drop what follows `left`, the sound rest of the segment at `index`; durable, but for `settle`."""
-        self._finished = None
+    # -- truncate ---------------------------------------------------------------------------------------------------
+
+    def begin_truncation(self) -> None:
+        """Hand the files over to a truncation, until `end_truncation`."""
+        self.is_truncating = True
+        self.cut_count += 1
+        self.segments.generation += 1
+        self.unjournaled_offset = OFFSET_MAX
+
+    def remove_newest(self, segments: Sequence[Segment]) -> None:
+        """Rename the last segments' files, newest first, so that what a crash leaves is a prefix; on any thread."""
+        self._finish_swap()
+        for segment in reversed(segments):
+            self._trash.extend(segment.mark_deleted())
+
+    def cut(self, left: Segment) -> None:
+        """Drop what follows `left`, the sound rest of a segment; durable, but for `settle`. On any thread."""
         segments = self.segments.segments
-        target = segments[index]
+        index = segment_for(segments, left.base_offset)
         failpoint("storage.log.truncate.before_remove_segments")
-        if target is not segments[-1]:
+        if later := segments[index + 1 :]:
             probe("storage.truncate.whole_segments")
-            self.remove_newest(segments[index + 1 :])
+            self.remove_newest(later)
         failpoint("storage.log.truncate.before_cut")
         for segment in segments[:index]:
-            if segment.base_offset in self._unsynced or self._is_in_flight(segment):
+            if segment.base_offset in self._unsynced:
                 segment.open_for_append().sync()
-        target.truncate(left, next_offset=end)
+        segments[index].truncate_file(left.size_bytes)
         failpoint("storage.log.truncate.after_cut")
 
-    def settle(self, end_offset: int) -> None:
-        """After a cut to `end_offset`: the segments are synced; make durable what else there is, names included."""
-        self._unsynced = {}
-        self.has_unsynced_active = False
-        active = self.segments.active
-        self._unindexed = [segment for segment in self._unindexed if segment is not active]
-        for segment in self.segments.segments:
-            if segment is not active:
-                self._close_file(segment)
+    def settle(self, end_offset: int, small_files: Mapping[str, Mapping[str, Any]], *, is_restart: bool) -> None:
+        """The segments are cut to `end_offset` and synced: make the small files and names durable; on any thread."""
         failpoint("storage.log.truncate.before_small_files")
         # ablation gaps-marker-truncated: self._mark_gaps_end(self._gaps_end_offset)
         self._mark_gaps_end(min(end_offset, self._gaps_end_offset))
         directory, log_directory = self._directories
-        for name in HISTORY_FILES:
-            write_checked(self._filesystem, directory, name, self._history.content(name))
-        self._filesystem.sync_dir(directory)
+        for name, content in small_files.items():
+            write_checked(self._filesystem, directory, name, content)
         failpoint("storage.log.truncate.before_sync_dir")
-        self._filesystem.sync_dir(log_directory)
-        self.has_new_names = False
-        # A flush under way may put older content in their place; then the next one corrects it.
-        self.unjournaled_offset = end_offset
-        in_flight = () if self.in_flight is None else self.in_flight.small_files
-        self._history.settle(end_offset=end_offset, in_flight=in_flight)
+        if is_restart or self.has_new_names:
+            self._filesystem.sync_dir(log_directory)
+
+    def adopt_truncation(self, last: Segment, *, is_restart: bool) -> None:
+        """The files durably end with `last`, which is the rest of a segment, or the new one of a restart."""
+        segments = self.segments.segments
+        kept_count = 0 if is_restart else segment_for(segments, last.base_offset) + 1
+        self.segments.replace(segments[kept_count:], ())
+        for segment in segments[kept_count:]:
+            self._forget(segment)
+        if is_restart:
+            self._activate(last)
+        else:
+            segments[kept_count - 1].shrink_to(last)
+        self._finished = None
+        self._unsynced = {}
+        self.has_unsynced_active = self.has_new_names = False
+        self._unindexed = [segment for segment in self._unindexed if segment is not self.segments.active]
+        for segment in self.segments.segments[:-1]:
+            segment.close_file()
+
+    def end_truncation(self, log_end_offset: int) -> None:
+        """Take the files back, whether or not they were cut."""
+        self.is_truncating = False
+        self.cut_count += 1
+        self.segments.generation += 1
+        self.unjournaled_offset = log_end_offset
 
     # -- compact ----------------------------------------------------------------------------------------------------
 
     def settled_segments(self) -> tuple[Segment, ...]:
-        """The oldest segments that are closed, synced and indexed; none while a flush has an older note about gaps."""
-        if self.in_flight is not None and PARTITION_METADATA_FILE in self.in_flight.small_files:
+        """The oldest closed, synced and indexed segments; none during a truncation, or a flush of an older gap note."""
+        if self.is_truncating or (self.in_flight is not None and PARTITION_METADATA_FILE in self.in_flight.small_files):
             return ()
         segments = self.segments.segments[:-1]
         unsettled = {*self._unsynced, *(segment.base_offset for segment in self._unindexed)}
@@ -374,6 +427,7 @@ class LogFiles:
 
     def prepare_swap(self, old: Sequence[Segment], new: Segment, temporary: str) -> None:
         """Make ready that `new`, which is synced, takes the place of `old`; on any thread."""
+        self._finish_swap()
         directory = self._directories[0]
         self._filesystem.set_modified_ms(temporary, old[-1].last_write_ms)
         if new.size_bytes != old[0].size_bytes:
@@ -388,7 +442,6 @@ class LogFiles:
 
     def swap(self, old: Sequence[Segment], new: Segment, temporary: str) -> None:
         """Put `new` where `old` stands, in the log and on the disk; `sync_swap` is to follow."""
-        self._finish_swap()
         with self.segments.changing_files():
             failpoint("storage.compaction.before_rename")
             self._filesystem.rename(temporary, new.path)
@@ -399,35 +452,32 @@ class LogFiles:
                 self._filesystem.rename(new.index_path + TEMPORARY_SUFFIX, new.index_path)
 
     def sync_swap(self) -> None:
-        """Make the new name durable; on any thread. Only then `drop_merged` may follow."""
+        """Make the new name durable; on any thread. Only then `end_merge` may follow."""
         self._filesystem.sync_dir(self._directories[0])
         failpoint("storage.compaction.after_sync_dir")
 
-    def drop_merged(self) -> None:
-        """Rename the files whose batches another segment holds by now; `end_merge` is to follow."""
-        merged, self._merged = self._merged, ()
-        with self.segments.changing_files():
-            for segment in merged:
-                self._trash.extend(segment.mark_deleted())
-
     def end_merge(self) -> None:
-        """Make that durable, and forget the merge; on any thread."""
-        self._filesystem.sync_dir(self._directories[0])
-        failpoint("storage.compaction.before_remove_merge_note")
-        remove_merge_note(self._filesystem, self._directories[0])
+        """Rename the files whose batches another segment holds by now, and forget the merge; on any thread."""
+        with self._merging:
+            if self._merged:
+                for segment in self._merged:
+                    self._trash.extend(segment.mark_deleted())
+                self._filesystem.sync_dir(self._directories[0])
+                failpoint("storage.compaction.before_remove_merge_note")
+                remove_merge_note(self._filesystem, self._directories[0])
+                self._merged = ()
 
     def _finish_swap(self) -> None:
-        """Before anything else takes the names of merged segments: do here and now what is still to be done."""
-        if self._merged:
-            probe("storage.compaction.swap_finished_early")
-            self.sync_swap()
-            self.drop_merged()
-            self.end_merge()
+        """Before anything else takes the names of merged segments, do what is still to be done; on any thread."""
+        with self._merging:
+            if self._merged:
+                probe("storage.compaction.swap_finished_early")
+                self.sync_swap()
+                self.end_merge()
 
     def take_trash(self) -> list[str]:
         """Paths of renamed files that nobody has removed yet; they are the caller's to remove."""
-        trash, self._trash = self._trash, []
-        return trash
+        return [self._trash.popleft() for _ in range(len(self._trash))]  # a thread may be adding more
 
     # -- end --------------------------------------------------------------------------------------------------------
 

@@ -109,8 +109,14 @@ class LogHistory:
     def content(self, name: str) -> dict[str, Any]:
         """What the small file `name` is to hold now."""
         if name == LEADER_EPOCHS_FILE:
-            return {"entries": [list(entry) for entry in self.epochs.entries]}
+            return _epochs_content(self.epochs)
         return self._metadata.to_content()
+
+    def contents_below(self, offset: int) -> dict[str, dict[str, Any]]:
+        """What the small files are to hold after a truncation at `offset`; on any thread."""
+        epochs = self.known_epochs.copy()
+        epochs.truncate_from_end(offset)
+        return {PARTITION_METADATA_FILE: self._metadata.to_content(), LEADER_EPOCHS_FILE: _epochs_content(epochs)}
 
     def take_stale(self, *, with_epochs: bool) -> dict[str, dict[str, Any]]:
         """The small files that are to be written now, with their content; `wrote` is to follow.
@@ -132,10 +138,11 @@ class LogHistory:
             self._undescribed_from = self.described_offset
         self._written_from = OFFSET_MAX
 
-    def settle(self, *, end_offset: int, in_flight: Iterable[str]) -> None:
-        """After a cut: all is written, but an older content of the files `in_flight` may take its place."""
-        self.stale_files = dict.fromkeys(in_flight)
-        self._undescribed_from = end_offset if LEADER_EPOCHS_FILE in self.stale_files else OFFSET_MAX
+    def settle(self, offset: int) -> None:
+        """The log was truncated at `offset`, and `contents_below` is durable."""
+        self.truncate_from_end(offset)
+        self.stale_files = {}
+        self._undescribed_from = OFFSET_MAX
 
     def check(self, *, log_end_offset: int) -> None:
         """Check that the epochs fit one another and the log.
@@ -152,3 +159,7 @@ class LogHistory:
     def _changed(self) -> None:
         self.latest_epoch = -1 if self.epochs.latest is None else self.epochs.latest
         self.known_epochs = self.epochs.copy()
+
+
+def _epochs_content(epochs: LeaderEpochHistory) -> dict[str, Any]:
+    return {"entries": [list(entry) for entry in epochs.entries]}

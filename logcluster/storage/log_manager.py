@@ -22,7 +22,8 @@ the whole directory.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
@@ -58,12 +59,13 @@ from logcluster.storage.checkpoints import (
 from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import DirectoryLock, Filesystem, join
 from logcluster.storage.journal.replay import StoredJournal, discard_journal, replay
-from logcluster.storage.journal.writer import Journal
+from logcluster.storage.journal.writer import Fence, Journal
 from logcluster.storage.last_run import LastRun, TornMarks, UnverifiedLogs, note_boot
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_directory import identify_directory, lock_directory, make_log_directory
 from logcluster.storage.log_health import storage_failure
+from logcluster.storage.log_truncation import NO_DESCRIPTOR, MapWork, Truncation, TruncationGroup
 from logcluster.storage.long_names import read_identity
 from logcluster.storage.recheck import Recheck
 from logcluster.storage.recovery import RecoveryContext
@@ -77,8 +79,6 @@ _log = get_logger("node")
 
 ConfigFor = Callable[[TopicPartition], LogConfig]
 OpenedLog = PartitionLog | CorruptLog
-MapWork = Callable[[Callable[[str], OpenedLog], Iterable[str]], Iterable[OpenedLog]]
-"""The builtin `map`, or a parallel one that keeps the order, such as `ThreadPoolExecutor.map`."""
 
 
 def _default_config(topic_partition: TopicPartition) -> LogConfig:
@@ -93,6 +93,8 @@ class LogManager:
         identity: the cluster and node that the directory belongs to.
         previous_broker_epoch: the epoch in which the previous run shut down cleanly, or None if it did not.
         quarantined: why each damaged log went offline.
+        unmarked: the damaged logs that wait for `mark_quarantined`.
+        map_work: how work on many logs is spread over threads.
     """
 
     def __init__(
@@ -114,6 +116,8 @@ class LogManager:
         self.journal: Journal | None = None
         self.previous_broker_epoch: int | None = None
         self.quarantined: dict[TopicIdPartition, CorruptLog] = {}
+        self.unmarked: dict[TopicIdPartition, PartitionLog] = {}
+        self.map_work: MapWork = map
         self._end_offsets: dict[TopicIdPartition, int] = {}
         self.failure: StorageFailure | None = None
         self._filesystem = filesystem
@@ -127,6 +131,8 @@ class LogManager:
         self.unverified = UnverifiedLogs(self.torn, was_verified=False)
         self._stored: dict[str, PartitionCheckpoint] = {}
         self._checkpoint_version = 0
+        """Grows after the stored checkpoint is ready for a truncation, which outdates those that were begun before."""
+        self._checkpointing = threading.Lock()
         self._times_digest = b""
         """Of the append times on the disk, so that an idle directory writes nothing."""
         self._trash: list[str] = []
@@ -156,9 +162,10 @@ class LogManager:
             new_directory_id: gives 16 random bytes; called on the first start, and for a journal.
             config_for: settings of a log that is found on disk.
             on_directory_failure: told once when the directory stops; perhaps on a thread that syncs or reads.
-            on_quarantine: told of each damaged log found after `open`; perhaps on a thread that reads.
+            on_quarantine: told of each damaged log found after `open`, perhaps on a thread that reads. It must have
+                `mark_quarantined` called. Without it, the log is marked at once.
             progress: told (opened, total) after every `PROGRESS_TOLD_EVERY` logs, and after the last.
-            map_work: how the opening of logs is spread.
+            map_work: how the opening and the truncation of logs are spread.
             reserve_bytes: see `DiskSpace`.
             journal_bytes: the largest size of the journal; 0 for none. An existing one is always replayed.
 
@@ -183,7 +190,8 @@ class LogManager:
                 on_quarantine=on_quarantine,
                 reserve_bytes=reserve_bytes,
             )
-            manager._start(progress, map_work)
+            manager.map_work = map_work
+            manager._start(progress)
             if journal_bytes:
                 manager._create_journal(journal_bytes, new_directory_id())
         except OSError as error:
@@ -198,7 +206,7 @@ class LogManager:
 
     # -- start ------------------------------------------------------------------------------------------------------
 
-    def _start(self, progress: Callable[[int, int], None] | None, map_work: MapWork) -> None:
+    def _start(self, progress: Callable[[int, int], None] | None) -> None:
         last = LastRun.take(self._filesystem, self.directory)
         self.previous_broker_epoch = last.broker_epoch
         self.unverified = UnverifiedLogs(self.torn, was_verified=last.was_verified)
@@ -223,7 +231,7 @@ class LogManager:
             return self._open_log(name, last.context(name), last.checkpoint(name))
 
         # After a clean stop nothing is synced, and threads would only be in one another's way.
-        work = map if last.broker_epoch is not None else map_work
+        work = map if last.broker_epoch is not None else self.map_work
         for count, (name, opened) in enumerate(zip(names, work(open_log, names), strict=True), 1):
             key = _key_of(self._metadata_of(name))
             if isinstance(opened, PartitionLog):
@@ -309,15 +317,15 @@ class LogManager:
             config=config,
             tail_cache=self.tail_cache,
             on_failure=self._log_failed,
-            before_truncation=self._before_truncation,
+            prepare_truncations=self.prepare_truncations,
             space=self.space,
         )
 
     # -- logs -------------------------------------------------------------------------------------------------------
 
-    def get(self, topic_id_partition: TopicIdPartition) -> PartitionLog | None:
-        """The log of a partition, or None when there is none or it is quarantined."""
-        if topic_id_partition in self.quarantined:
+    def get(self, topic_id_partition: TopicIdPartition, *, even_damaged: bool = False) -> PartitionLog | None:
+        """The log of a partition, or None when there is none or, without `even_damaged`, it is quarantined."""
+        if topic_id_partition in self.quarantined and not even_damaged:
             return None
         return self._logs.get(topic_id_partition)
 
@@ -326,9 +334,10 @@ class LogManager:
     ) -> PartitionLog:
         """The log of a partition; a new one takes nothing on disk before its first append. `config` replaces its own.
 
+        A new log must not be created while the directory `remembers` an earlier one.
+
         Raises:
             CorruptLog: the partition's log is quarantined.
-            DiskFull: there is no room to void the journal entries of its previous log.
             StorageFailure: the directory has stopped.
         """
         self._check_usable()
@@ -340,8 +349,6 @@ class LogManager:
         if log is None:
             metadata = PartitionMetadata(topic_partition, topic_id)
             log = self._new_log(metadata, None, config or self._config_for(topic_partition))
-            # ablation fence-at-recreation: skip
-            self._fence(log)
             self._logs[key] = log
         elif config is not None:
             log.config = config
@@ -371,7 +378,8 @@ class LogManager:
     def replace_quarantined(self, topic_id_partition: TopicIdPartition) -> bool:
         """Set a quarantined log aside, so that a fresh one can be created; returns whether it was quarantined.
 
-        Call it only when nobody counts this replica's old data as held any more.
+        Call it only when nobody counts this replica's old data as held any more. As after `delete`, a power cut may
+        bring the log back.
 
         Raises:
             StorageFailure: the disk failed; the directory has stopped.
@@ -439,6 +447,7 @@ class LogManager:
         log = self._logs.pop(key, None)
         quarantined = self.quarantined.pop(key, None)
         self._end_offsets.pop(key, None)
+        self.unmarked.pop(key, None)
         self.torn.forget(key)
         if mark == DELETED_MARK:
             self.unverified.clear(key)
@@ -450,19 +459,13 @@ class LogManager:
         if name is None or not self._filesystem.exists(join(self.directory, name)):
             return True
         target = join(self.directory, unused_name(self._filesystem, self.directory, name, mark))
-        is_deleted = mark == DELETED_MARK  # the checkpoint may then still describe it: see `is_checkpointed`
         try:
-            if not is_deleted:
-                failpoint("storage.log_manager.set_aside.before_checkpoint")
-                self._write_lowered(name, PartitionCheckpoint())
             failpoint("storage.log_manager.set_aside.before_rename")
             self._filesystem.rename(join(self.directory, name), target)
             failpoint("storage.log_manager.set_aside.before_sync_dir")
-            if not is_deleted:
-                self._filesystem.sync_dir(self.directory)
         except OSError as error:
             raise self.fail(storage_failure(error, self.directory)) from error
-        if is_deleted:
+        if mark == DELETED_MARK:
             self._trash.append(target)
         return True
 
@@ -519,11 +522,8 @@ class LogManager:
 
     def begin_checkpoint(self) -> CheckpointWrite:
         """A checkpoint that is to take every log of `logs`."""
-        return CheckpointWrite(
-            self._quarantined_checkpoints(),
-            partial(self._write_checkpoint, version=self._checkpoint_version),
-            self.journal,
-        )
+        write = partial(self._write_checkpoint, version=self._checkpoint_version)  # read before `_stored`
+        return CheckpointWrite(self._quarantined_checkpoints(), self._stored, write, self.journal)
 
     def prepare_checkpoint(self) -> CheckpointWrite:
         """A checkpoint that has taken them all."""
@@ -544,6 +544,10 @@ class LogManager:
         # ablation retiring-before-checkpoint: checkpoints is None
         if not self._retire_journal() or checkpoints is None:
             return
+        with self._checkpointing:
+            self._store_checkpoint(checkpoints, version)
+
+    def _store_checkpoint(self, checkpoints: dict[str, PartitionCheckpoint], version: int) -> None:
         if version != self._checkpoint_version:
             probe("storage.checkpoint.overtaken_by_truncation")
         if version != self._checkpoint_version or self.failure is not None or self._is_closed:
@@ -593,9 +597,15 @@ class LogManager:
         """The lowest start offset of a log that a restart could find."""
         return self._stored.get(log.directory_name, PartitionCheckpoint()).log_start_offset
 
-    def is_checkpointed(self, topic: str, key: TopicIdPartition) -> bool:
-        """Whether the stored checkpoint describes a log of the partition. A new log must not inherit that entry."""
-        return PartitionMetadata(TopicPartition(topic, key.partition), key.topic_id).directory_name in self._stored
+    def remembers(self, topic: str, key: TopicIdPartition) -> bool:
+        """Whether the checkpoint or the journal describes a log of the partition, which a new log must not inherit.
+
+        Checkpoints forget a log that was deleted or replaced.
+        """
+        name = PartitionMetadata(TopicPartition(topic, key.partition), key.topic_id).directory_name
+        # ablation journal-before-recreation: False
+        is_journaled = self.journal is not None and self.journal.covers(join(self.directory, name))
+        return is_journaled or name in self._stored
 
     def _quarantined_checkpoints(self) -> dict[str, PartitionCheckpoint]:
         return {
@@ -611,46 +621,58 @@ class LogManager:
         }
         return {**self._quarantined_checkpoints(), **closed}
 
-    def _before_truncation(self, log: PartitionLog, offset: int) -> None:
-        self._lower_checkpoint(log, offset)
-        # ablation fence-at-truncation: skip
-        self._fence(log)
+    # -- truncation -------------------------------------------------------------------------------------------------
 
-    def _fence(self, log: PartitionLog) -> None:
-        try:
-            if self.journal is not None:
-                self.journal.fence(log)
-        except OSError as error:
-            raise self.fail(storage_failure(error, self.directory)) from error
+    def prepare_truncations(self, truncations: Sequence[Truncation]) -> TruncationGroup:
+        """Group truncations, so that they lower the checkpoint and fence the journal once."""
+        journal = self.journal
+        if journal is None:
+            return TruncationGroup(truncations, partial(self._before_cuts, []), map_work=self.map_work)
+        # ablation fence-at-truncation: []
+        fences = journal.begin_fences(truncations)
+        end = partial(journal.end_fences, fences)
+        return TruncationGroup(truncations, partial(self._before_cuts, fences), end, self.map_work)
 
-    def _lower_checkpoint(self, log: PartitionLog, offset: int) -> None:
-        """Before a log is cut: make sure that no checkpoint promises more than will be left.
+    def _before_cuts(self, fences: Sequence[Fence], truncations: Sequence[Truncation]) -> None:
+        """Make sure that neither the checkpoint nor the journal holds more than will be left; on any thread.
 
         Raises:
-            DiskFull: there is no room to say so; the log must stay as it is.
+            DiskFull: there is no room to say so; the logs must stay as they are.
+            OSError: there is no free descriptor.
             StorageFailure: the disk failed; the directory has stopped.
         """
-        name = log.directory_name
-        self._checkpoint_version += 1
-        stored = self._stored.get(name)
-        if stored is None or max(stored) <= offset:
+        if not truncations:
             return
-        lowered = PartitionCheckpoint(*(min(value, offset) for value in stored))
+        try:
+            with self._checkpointing:
+                self._lower_checkpoint(truncations)
+                self._checkpoint_version += 1
+            if self.journal is not None:
+                self.journal.write_fences(fences)
+        except OSError as error:
+            if error.errno in NO_DESCRIPTOR:
+                raise
+            raise self.fail(storage_failure(error, self.directory)) from error
+
+    def _lower_checkpoint(self, truncations: Sequence[Truncation]) -> None:
+        checkpoints = dict(self._stored)
+        for truncation in truncations:
+            name = truncation.directory.rpartition("/")[2]
+            if name in checkpoints:
+                checkpoints[name] = PartitionCheckpoint(
+                    *(min(one, truncation.kept_offset) for one in checkpoints[name])
+                )
+        if checkpoints == self._stored:
+            return
         probe("storage.truncate.below_checkpoint")
         try:
             failpoint("storage.log_manager.lower_checkpoint.before_write")
-            self._write_lowered(name, lowered)
+            write_partition_checkpoints(self._filesystem, self.directory, checkpoints)
         except OSError as error:
             if is_disk_full(error):
                 raise DiskFull(f"the disk of {self.directory} is full", path=self.directory) from error
-            raise self.fail(storage_failure(error, self.directory)) from error
-
-    def _write_lowered(self, name: str, checkpoint: PartitionCheckpoint) -> None:
-        self._checkpoint_version += 1
-        if name in self._stored:
-            checkpoints = {**self._stored, name: checkpoint}
-            write_partition_checkpoints(self._filesystem, self.directory, checkpoints)
-            self._stored = checkpoints
+            raise
+        self._stored = checkpoints
 
     # -- end --------------------------------------------------------------------------------------------------------
 
@@ -669,18 +691,33 @@ class LogManager:
         if isinstance(error, StorageFailure):
             self.fail(error)
         elif isinstance(error, CorruptLog):
-            self._end_offsets[log.topic_id_partition] = log.log_end_offset
-            self.quarantined[log.topic_id_partition] = error
+            key = log.topic_id_partition
+            self.unmarked[key] = log
+            self.quarantined[key] = error
             probe("storage.quarantine.while_running")
-            try:
-                failpoint("storage.log_manager.quarantine.before_mark")
-                mark = {"reason": error.message, "flushed_offset": log.flushed_offset}
-                write_checked(self._filesystem, log.directory, QUARANTINE_FILE, mark)
-            except OSError as disk_error:
-                self.fail(storage_failure(disk_error, log.directory))
-                return
             if self._on_quarantine is not None:
-                self._on_quarantine(log.topic_id_partition, error)
+                self._on_quarantine(key, error)
+                return
+            with suppress(StorageFailure):
+                self.mark_quarantined(key)
+
+    def mark_quarantined(self, key: TopicIdPartition) -> None:
+        """Make it durable that a log is damaged, if it is `unmarked`; on any thread. It must not be deleted meanwhile.
+
+        Raises:
+            StorageFailure: the disk failed; the directory has stopped.
+        """
+        log = self.unmarked.get(key)
+        if log is None or log.failure is None:
+            return
+        try:
+            failpoint("storage.log_manager.quarantine.before_mark")
+            mark = {"reason": log.failure.message, "flushed_offset": log.flushed_offset}
+            write_checked(self._filesystem, log.directory, QUARANTINE_FILE, mark)
+        except OSError as error:
+            raise self.fail(storage_failure(error, log.directory)) from error
+        self._end_offsets[key] = log.log_end_offset
+        del self.unmarked[key]
 
     def close(self, *, clean: bool, broker_epoch: int | None = None) -> bool:
         """End all logs and give the directory back; idempotent; blocks. Returns whether the shutdown was clean.
@@ -692,6 +729,8 @@ class LogManager:
         invariant(not clean or broker_epoch is not None, "a clean shutdown requires a broker epoch")
         is_clean = clean and self.failure is None
         try:
+            for key in list(self.unmarked) if self.failure is None else ():
+                self.mark_quarantined(key)
             for log in list(self.logs()):
                 log.close(clean=is_clean)
             if self.journal is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
@@ -24,6 +25,7 @@ from logcluster.model.probes import probe
 from logcluster.record.header import CONTROL_FLAG, BatchHeader
 from logcluster.storage.batch_scan import has_batch
 from logcluster.storage.log_retention import segment_runs
+from logcluster.storage.log_truncation import Truncation
 
 _NO_ROOM: Final = DiskSpaceLevel.NONE
 """A member of an enum takes long to look up."""
@@ -112,10 +114,10 @@ class Following(Role[int]):
         self.report_timer = None
         self._stream.on_flushed(self)
 
-    def append(self, data: bytes, times: Times | None = None) -> None:
+    def append(self, data: bytes, times: Times | None = None) -> bool:
         """Append whole batches as the leader stamped them, after checking every checksum (P8).
 
-        Producers are recorded, never judged.
+        Producers are recorded, never judged. Returns false if the batches wait for a truncation.
 
         Raises:
             CorruptMessage: see `check_replicated`; nothing was written.
@@ -134,13 +136,46 @@ class Following(Role[int]):
         ):
             probe("replication.follower.full_disk_refused_batches")
             raise DiskFull("this follower's disk is full", topic=replica.topic, partition=replica.index)
+        if headers[0].base_offset < log.log_end_offset:
+            self._begin_inside_batch(data, headers, wall_ms, now_ms)
+            return False
         if len(headers) == 1 or log.append_times.end_offset <= log.log_end_offset:
             self._write(data, headers, wall_ms, now_ms)
-            return
-        position = 0
+        else:
+            self._write_runs(data, headers, wall_ms, now_ms)
+        return True
+
+    def _write_runs(self, data: bytes, headers: Sequence[BatchHeader], wall_ms: int, now_ms: int) -> None:
+        log, position = self.replica.log, 0
         for run in segment_runs(headers, log.append_times, log.config.segment_ms, wall_ms):
             start, position = position, position + sum(header.size_bytes for header in run)
             self._write(data[start:position], run, wall_ms, now_ms)
+
+    def _begin_inside_batch(self, data: bytes, headers: Sequence[BatchHeader], wall_ms: int, now_ms: int) -> None:
+        """The log is empty, and the first batch holds its start but begins below it.
+
+        The files restart at that batch, and the log starts where it did: what was deleted stays hidden (KAFKA-6975). A
+        crash in between leaves an empty log, or one that starts with the batch.
+        """
+        probe("storage.log.begins_inside_batch")
+        replica, base_offset = self.replica, headers[0].base_offset
+        log, start_offset = replica.log, replica.log.log_start_offset
+        producers = replica.producers.encode_snapshot(base_offset) if len(replica.producers) else b""
+        truncation = log.begin_restart(base_offset, producers)
+
+        def complete() -> None:
+            periods = log.append_times.between(0, log.append_times.end_offset)
+            hidden_offset = replica.hidden_offset
+            self._complete_truncation(truncation)
+            log.append_times.adopt(0, periods)
+            try:
+                self._write_runs(data, headers, wall_ms, now_ms)
+            finally:  # a full disk may take only some batches, or none
+                log.advance_log_start(min(start_offset, log.log_end_offset))
+                replica.hide_below(min(hidden_offset, log.log_end_offset))
+                self.learn_high_watermark(start_offset)
+
+        self._stream.truncate(self, truncation, complete)
 
     def _write(self, data: bytes, headers: Sequence[BatchHeader], wall_ms: int, now_ms: int) -> None:
         replica = self.replica
@@ -149,12 +184,7 @@ class Following(Role[int]):
             probe("replication.follower.unused_epoch_dropped")
             # This replica once led an epoch in which it wrote nothing; what comes now was written before it.
             log.leader_epochs.truncate_from_end(log.log_end_offset)
-        if first.base_offset < log.log_end_offset:
-            producers = replica.producers.encode_snapshot(first.base_offset) if len(replica.producers) else b""
-            log.append_across_start(data, headers, now_ms=wall_ms, producers=producers)
-            log.high_watermark = replica.high_watermark
-        else:
-            log.append(data, headers, wall_ms, True)
+        log.append(data, headers, wall_ms, True)
         replica.replicated_record_count += replica.record_producers(data, headers, now_ms)
         replica.replicated_size_bytes += len(data)
         if not replica.is_dirty:
@@ -166,21 +196,21 @@ class Following(Role[int]):
             self.replica.commit_to(self.state.high_watermark)
 
     def truncate_to(self, offset: int) -> None:
-        """Cut what the leader does not have. Blocks on the disk; rare.
-
-        Raises:
-            StorageFailure: the disk failed.
-        """
-        self.state.on_truncated(self.replica.truncate_to(offset))
+        """Begin to cut what the leader does not have. Raises `LogClusterError` if the log has failed."""
+        if (truncation := self.replica.log.begin_truncation(offset)) is not None:
+            self._stream.truncate(self, truncation, partial(self._complete_truncation, truncation))
 
     def restart_at(self, offset: int, producers: bytes = b"") -> None:
-        """Drop everything and begin where the leader's log begins. Blocks on the disk; rare.
+        """Begin to drop everything, and to start where the leader's log starts. Raises as `truncate_to`.
 
-        Raises:
-            StorageFailure: the disk failed.
+        Args:
+            producers: the leader's snapshot of the producer state below `offset`, if there is any.
         """
-        self.replica.restart_at(offset, producers)
-        self.state.on_truncated(offset)
+        truncation = self.replica.log.begin_restart(offset, producers)
+        self._stream.truncate(self, truncation, partial(self._complete_truncation, truncation))
+
+    def _complete_truncation(self, truncation: Truncation) -> None:
+        self.state.on_truncated(self.replica.complete_truncation(truncation))
 
     def check(self) -> None:
         """See `Role`."""

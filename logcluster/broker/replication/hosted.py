@@ -15,6 +15,7 @@ from typing import Final
 from logcluster.broker.replication.damaged import DamagedReplicas
 from logcluster.broker.replication.flusher import Flusher
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.log_changes import LogChanges
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import PartitionHost, RemoteReads
 from logcluster.broker.replication.producer_recovery import load_producers
@@ -25,6 +26,7 @@ from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import (
     CorruptLog,
+    LogClusterError,
     NotLeaderOrFollower,
     StorageFailure,
     UnknownTopicId,
@@ -59,6 +61,7 @@ class HostedPartitions:
     Attributes:
         image: the newest metadata, used to locate partitions that are not hosted here.
         by_id: every hosted partition.
+        changes: the work on their logs that runs on threads.
         on_leadership: called with each new leadership, and again when its topic's settings change.
         tiered: the partitions that are tiered, or ever were.
         tiering_due: notified when one of them may have work to do.
@@ -71,6 +74,7 @@ class HostedPartitions:
         flusher: Flusher,
         host: PartitionHost,
         *,
+        changes: LogChanges,
         segment_bytes_max: int,
         tail_cache_bytes_max: int,
     ) -> None:
@@ -85,6 +89,7 @@ class HostedPartitions:
         self._damaged = damaged
         self._flusher = flusher
         self._host = host
+        self.changes = changes
         self._segment_bytes_max = segment_bytes_max
         self._tail_cache_bytes_max = tail_cache_bytes_max
         self._loaded_producers: dict[TopicIdPartition, ProducerStates] = {}
@@ -154,7 +159,7 @@ class HostedPartitions:
         """Open or create the log and build the partition around it, in place of one whose log has failed.
 
         Raises:
-            CorruptLog: the log is damaged, and cannot be replaced yet: see `DamagedReplicas.may_begin_new_log`.
+            CorruptLog: the log is damaged, and has not been replaced.
             StorageFailure: the log directory has stopped.
         """
         key = TopicIdPartition(registration.topic_id, registration.partition)
@@ -162,13 +167,6 @@ class HostedPartitions:
         if failed is not None:
             failed.stand_by(registration.leader_id, registration.leader_epoch)
             self.remove(failed)
-        if key in self._log_manager.quarantined and self._damaged.may_begin_new_log(registration):
-            probe("replication.damaged_log.refetched")
-            failpoint("replication.damaged_log.before_replace")
-            name = f"{topic.name}-{registration.partition}"
-            log.warning("damaged_log_refetched", partition=name, leader_id=registration.leader_id)
-            self._log_manager.replace_quarantined(key)
-            self._damaged.forget(key)
         config = topic.settings
         stored = self._log_manager.get_or_create(
             TopicPartition(topic.name, registration.partition),
@@ -185,6 +183,22 @@ class HostedPartitions:
         self._by_topic.setdefault(topic.name, {})[registration.partition] = partition
         self.update_remote_log(key)
         return partition
+
+    def new_damage(self, key: TopicIdPartition) -> CorruptLog | None:
+        """The damage of a log that is still hosted, or not marked as quarantined yet."""
+        partition = self.by_id.get(key)
+        stored = self._log_manager.unmarked.get(key) if partition is None else partition.log
+        return stored.failure if stored is not None and isinstance(stored.failure, CorruptLog) else None
+
+    def mark_damaged(self, key: TopicIdPartition, on_marked: Callable[[], None]) -> None:
+        """Call back once a restart would find the log quarantined."""
+
+        def complete(error: LogClusterError | None) -> None:
+            if error is None:  # otherwise the directory has stopped, and says so itself
+                on_marked()
+
+        mark = partial(self._log_manager.mark_quarantined, key)
+        self.changes.when_idle(key, partial(self.changes.run, key, mark, complete))
 
     def note_in_sync(self, key: TopicIdPartition) -> None:
         """The replica is in the ISR, so it has all committed records."""
@@ -295,12 +309,17 @@ class HostedPartitions:
             self.remove(partition)
         self._loaded_producers.pop(key, None)
         self._damaged.forget(key)
+        has_log = self._log_manager.get(key) is not None or key in self._log_manager.quarantined
+        # ablation deletion-after-truncation: self._delete_log(key)
+        self.changes.when_idle(key, partial(self._delete_log, key))
+        return has_log
+
+    def _delete_log(self, key: TopicIdPartition) -> None:
         failpoint("broker.topic.before_delete_log")
         try:
-            return self._log_manager.delete(key)
+            self._log_manager.delete(key)
         except StorageFailure as error:
             log.error("log_not_deleted", partition=str(key), error=error.message)
-            return True
 
 
 def _load_all(logs: Iterable[PartitionLog], now_ms: int) -> list[ProducerStates | CorruptLog]:

@@ -12,6 +12,7 @@ from logcluster.record.header import NewBatch
 from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.runtime.clock import Clock
 from logcluster.storage.batch_scan import LogRead
+from logcluster.storage.log_truncation import Truncation
 
 if TYPE_CHECKING:
     from logcluster.broker.replication.following import Following
@@ -130,6 +131,9 @@ class LeaderStream(Protocol):
 
     def on_flushed(self, following: Following) -> None:
         """More is on disk than the leader was told."""
+
+    def truncate(self, following: Following, truncation: Truncation, complete: Callable[[], None]) -> None:
+        """Fetch and report nothing for it until `truncation` has run on a thread, and `complete` on the event loop."""
 
 
 class DirectStream(Protocol):

@@ -1,9 +1,9 @@
-"""Deletes the replicas that committed metadata has moved away from this broker (P8).
+"""Deletes the replicas that committed metadata has moved away from this broker, and sets damaged logs aside (P8).
 
-A partition may move back at any time, and its new log then has the same directory name. The name is therefore reserved
-until the old files are gone and no checkpoint describes them. Otherwise, recovery after a crash would apply the old
-log's recovery point to the new log, and report it as damaged. A crash at any step leaves either the whole log, which
-the next start deletes again, or a renamed directory, which the next start removes.
+A partition may move back at any time, and a damaged log is fetched again. The new log has the same directory name,
+which is therefore reserved until the old files are out of the way, and neither the checkpoint nor the journal describes
+them. Otherwise, recovery after a crash would apply the old log's recovery point and entries to the new log. A crash at
+any step leaves either the whole log, which the next start removes again, or a renamed directory.
 
 Related modules: `role_changes` decides when a replica is removed, and `upkeep` writes the checkpoints.
 """
@@ -23,6 +23,7 @@ from logcluster.model.rebuilds import EPOCHS_PER_REBUILD
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.event_log import get_logger
+from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.scope import TaskScope
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_manager import LogManager
@@ -75,7 +76,11 @@ class ReplicaRemovals:
 
     def has_log(self, key: TopicIdPartition) -> bool:
         """Whether the log directory has a log of the partition, even a damaged one."""
-        return self._log_manager.get(key) is not None or key in self._log_manager.quarantined
+        return self._log_manager.get(key) is not None or self.has_damaged_log(key)
+
+    def has_damaged_log(self, key: TopicIdPartition) -> bool:
+        """Whether the partition's log is quarantined."""
+        return key in self._log_manager.quarantined
 
     def remove(self, name: str, registration: PartitionRegistration, *, was_replica: bool) -> None:
         """Delete the log of a partition whose committed replicas do not include this broker.
@@ -107,11 +112,25 @@ class ReplicaRemovals:
         self._paths += self._log_manager.take_deleted()  # `upkeep` would keep the files for another minute
         self._reserve(key, stored)
 
+    def replace_damaged(self, name: str, registration: PartitionRegistration) -> None:
+        """Set a quarantined log aside on which the cluster does not rely, and reserve its name.
+
+        Raises:
+            StorageFailure: the disk failed; the directory has stopped.
+        """
+        probe("replication.damaged_log.refetched")
+        failpoint("replication.damaged_log.before_replace")
+        log.warning("damaged_log_refetched", partition=name, leader_id=registration.leader_id)
+        key = TopicIdPartition(registration.topic_id, registration.partition)
+        stored = self._log_manager.get(key, even_damaged=True)
+        self._log_manager.replace_quarantined(key)
+        self._reserve(key, stored)
+
     def must_wait(self, topic: str, key: TopicIdPartition) -> bool:
         """Whether the partition cannot have a new log before `on_released` is called for it."""
         # ablation checkpoint-before-move-back: return False
         if key not in self._reserved:
-            if self.has_log(key) or not self._log_manager.is_checkpointed(topic, key):
+            if self.has_log(key) or not self._log_manager.remembers(topic, key):
                 return False
             probe("replication.removal.checkpoint_left_by_crash")
             self._reserve(key, None)
@@ -135,7 +154,7 @@ class ReplicaRemovals:
                 await self._write_checkpoint()
                 for key in keys:
                     topic = self._hosted.image.topics.get(key.topic_id)
-                    if topic is None or not manager.is_checkpointed(topic.name, key):
+                    if topic is None or not manager.remembers(topic.name, key):
                         del self._reserved[key]
                         self.on_released(key)
                 if self._reserved:

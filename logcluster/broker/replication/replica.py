@@ -27,6 +27,7 @@ from logcluster.record.header import CONTROL_FLAG, TRANSACTIONAL_FLAG
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.log import PartitionLog
+from logcluster.storage.log_truncation import Truncation
 
 
 class Replica:
@@ -243,30 +244,19 @@ class Replica:
 
     # -- cutting -------------------------------------------------------------------------------------------------
 
-    def truncate_to(self, offset: int) -> int:
-        """Cut the log and everything derived from it; returns the new log end. Blocks on the disk; rare.
+    def complete_truncation(self, truncation: Truncation) -> int:
+        """Cut the log's state, and everything derived from it, as its files were cut; returns the new log end.
 
-        Raises:
-            StorageFailure: the disk failed.
+        Raises: as `PartitionLog.complete_truncation`.
         """
-        log_end_offset = self.log.truncate_to(offset)
+        if self.is_dirty:
+            self._on_dirty()  # the flusher has passed the log over, and a refused truncation syncs nothing
+        log_end_offset = self.log.complete_truncation(truncation)
         self._after_truncation(log_end_offset)
-        return log_end_offset
-
-    def restart_at(self, offset: int, producers: bytes = b"") -> None:
-        """Drop everything and begin at `offset`. Blocks on the disk; rare.
-
-        Args:
-            producers: the leader's snapshot of the producer state below `offset`, if there is any.
-
-        Raises:
-            StorageFailure: the disk failed.
-        """
-        self.log.truncate_fully_and_start_at(offset, producers)
-        self._after_truncation(offset)
-        if producers:
+        if truncation.producers:
             probe("producer.state.taken_from_leader")
-            self.producers.load_snapshot(producers, now_ms=self.clock.monotonic_ms())
+            self.producers.load_snapshot(truncation.producers, now_ms=self.clock.monotonic_ms())
+        return log_end_offset
 
     def _after_truncation(self, log_end_offset: int) -> None:
         self.high_watermark = min(max(self.high_watermark, self.log.log_start_offset), log_end_offset)

@@ -20,6 +20,7 @@ from logcluster.broker.replication.flusher import Flusher
 from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.broker.replication.isr_updates import IsrController, IsrUpdates
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.log_changes import LogChanges
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import DirectStream
@@ -126,12 +127,14 @@ class ReplicaManager:
         self.sent_copies = CopyThrottles()
         self.received_copies = CopyThrottles()
         self.new_logs = NewLogs(disk, self._scope)
+        self.log_changes = LogChanges(log_manager, clock=clock, disk=disk, scope=self._scope)
         self._isr_updates = IsrUpdates(controller, broker_id=settings.broker_id, broker_epoch=broker_epoch, clock=clock)
         self.hosted = HostedPartitions(
             log_manager,
             self._damaged,
             self.flusher,
             self,
+            changes=self.log_changes,
             segment_bytes_max=settings.segment_bytes_max,
             tail_cache_bytes_max=settings.tail_cache_bytes_max,
         )
@@ -404,6 +407,8 @@ class ReplicaManager:
         self._roles.close()
         for partition in list(self.hosted):
             partition.stand_by(partition.role.leader_id)
+        # ablation close-after-truncation: skip
+        await self.log_changes.stop()
         await self.flusher.stop()
         await self._scope.close()
         is_clean = clean and self.failure is None and self.broker_epoch is not None

@@ -1,7 +1,8 @@
 """Applies each committed metadata change to the hosted partitions: delete, host, lead or follow.
 
 A change of a few dozen partitions is applied at once. A larger one is spread over several turns of the event loop, so
-that heartbeats, votes and acknowledgements are not delayed. A partition keeps its old role until its change is applied.
+that heartbeats, votes and acknowledgements are not delayed. A partition keeps its old role until its change is applied,
+which also waits while a thread truncates or otherwise changes its log (`log_changes`).
 
 Invariants: no role is applied before this process's own registration is in the metadata, because an older image may
 name an earlier process of this broker as leader, and this one must not write under that epoch. Nor is a replica deleted
@@ -16,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable, Iterator
+from functools import partial
 from typing import Final
 
 from logcluster.broker.replication.damaged import DamagedReplicas
@@ -47,6 +49,8 @@ HOSTING_COST: Final = 100
 """Of one that needs a log as well: 60 in a turn."""
 LOOK_COST: Final = 10
 """Of a look at a partition that keeps its role."""
+NO_ROOM_PAUSE_MS: Final = 1_000
+"""Before a role is tried again whose log could not be prepared."""
 
 
 class RoleChanges:
@@ -87,7 +91,8 @@ class RoleChanges:
         self._hosted = hosted
         self._damaged = damaged
         self._removals = removals
-        removals.on_released = self._on_released
+        removals.on_released = self._retake
+        self._changes = hosted.changes
         self._streams = streams
         self._isr_updates = isr_updates
         self._broker_id = broker_id
@@ -160,12 +165,21 @@ class RoleChanges:
             self._due.drop(key)
             self._damaged.forget(key)
 
-    def _on_released(self, key: TopicIdPartition) -> None:
-        """A removed replica is gone: host the partition again if it has moved back meanwhile."""
+    def _retake(self, key: TopicIdPartition) -> None:
+        """The log no longer holds up the partition's role: take the newest one."""
         registration = self._hosted.image.partition(key.topic_id, key.partition)
-        if registration is not None and self._broker_id in registration.replicas and not self._has_stopped:
-            self._due.add(registration)
+        if registration is not None and not self._has_stopped:
+            self._note_due(registration)
             self._wake()
+
+    def _on_prepared(self, registration: PartitionRegistration, error: LogClusterError | None) -> None:
+        """A change that the log needed before it could take this role has ended."""
+        key = TopicIdPartition(registration.topic_id, registration.partition)
+        if error is None:
+            self._retake(key)
+            return
+        self._events.not_taken(registration, error)
+        asyncio.get_running_loop().call_later(NO_ROOM_PAUSE_MS / 1000, self._retake, key)
 
     # -- a part of it per turn -----------------------------------------------------------------------------------
 
@@ -233,6 +247,12 @@ class RoleChanges:
         if topic is None:
             return  # deleted by the same batch
         key = TopicIdPartition(registration.topic_id, registration.partition)
+        if (damage := self._hosted.new_damage(key)) is not None:
+            self.on_damage(key, damage)  # the call from the reader's thread may still be on its way
+        # ablation role-after-truncation: False
+        if self._changes.is_busy(key):
+            self._changes.when_idle(key, partial(self._retake, key))
+            return
         partition = self._hosted.by_id.get(key)
         if self._broker_id not in registration.replicas:
             # A rebuilt quorum may lack the move that made this broker a replica.
@@ -244,17 +264,20 @@ class RoleChanges:
             return
         if partition is None and self._removals.must_wait(topic.name, key):
             return
-        failure = None if partition is None else partition.log.failure
-        if isinstance(failure, CorruptLog):
-            # A reader's thread has just found it, and `on_damage` is on its way.
-            self.on_damage(key, failure)
-        if partition is None or failure is not None:
+        if self._removals.has_damaged_log(key) and self._damaged.may_begin_new_log(registration):
+            self._removals.replace_damaged(f"{topic.name}-{key.partition}", registration)
+            self._damaged.forget(key)
+            return
+        if partition is None or partition.log.failure is not None:
             partition = self._hosted.open(topic, registration)
         if registration.move is not None and self._may_lack_tombstones(partition, registration):
             probe("replication.move.compacted_copy_restarted")
             log.info("replica_copy_restarted", partition=str(partition.topic_partition))
             self._stop_hosting(partition, registration)
             self._removals.delete(key)
+            return
+        if partition.log.files.lacks_name:
+            self._changes.run(key, partition.log.make_directory, partial(self._on_prepared, registration))
             return
         self._change_role(partition, topic, registration)
 
@@ -316,7 +339,8 @@ class RoleChanges:
             partition.stand_by(None, epoch)
             return
         if is_new and partition.replica.contradicts_remote():
-            self._continue_after_remote(partition)
+            self._continue_after_remote(partition, registration)
+            return
         settings = LeaderSettings(
             local_broker_id=self._broker_id,
             local_broker_epoch=self._broker_epoch() or 0,
@@ -333,14 +357,24 @@ class RoleChanges:
             self._events.led_on(leadership, in_sync_before)
         self._isr_updates.request(leadership)
 
-    def _continue_after_remote(self, partition: Partition) -> None:
+    def _continue_after_remote(self, partition: Partition, registration: PartitionRegistration) -> None:
         """The object store has committed records that this log lacks, so their offsets must not be used again."""
         probe("tiering.leader.restarted_after_remote")
         offset = partition.replica.remote.covered_offset
         name, end_offset = str(partition.topic_partition), partition.log.log_end_offset
         log.warning("log_restarted_after_remote", partition=name, from_offset=end_offset, to_offset=offset)
         partition.stand_by(self._broker_id, partition.role.leader_epoch)
-        partition.replica.restart_at(offset)
+        truncation = partition.log.begin_restart(offset)
+
+        def complete() -> None:
+            try:
+                partition.replica.complete_truncation(truncation)
+            except LogClusterError as error:
+                self._on_prepared(registration, error)
+            else:
+                self._on_prepared(registration, None)
+
+        self._changes.truncate(truncation, complete)
 
     def _look_for_newcomers(self) -> Iterator[int]:
         """A broker became active or not: replicas may join that could not, and others are waited for no longer."""
@@ -365,7 +399,10 @@ class RoleChanges:
             partition.fail(error)
 
     def on_damage(self, key: TopicIdPartition, error: CorruptLog) -> None:
-        """End the replica and tell the controller; nothing when that has happened, and a new log is in its place."""
+        """A log was found damaged: make that durable, then end the replica and tell the controller."""
+        self._hosted.mark_damaged(key, partial(self._step_aside, key, error))
+
+    def _step_aside(self, key: TopicIdPartition, error: CorruptLog) -> None:
         partition = self._hosted.by_id.get(key)
         if partition is None or partition.log.failure is None:
             return

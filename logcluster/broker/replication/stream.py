@@ -7,7 +7,7 @@ writes. Only work that spans several turns of the event loop needs the stream's 
 
 When many logs get their first batch, those batches wait for their files without blocking other partitions. A divergence
 or a range error ends a subscription on the leader. The log is then truncated as `core.replication.follower` decides,
-and the partition subscribes again with a new handle.
+and once that is durable, the partition subscribes again with a new handle.
 
 Invariants: a batch is appended only if it continues the log and has a valid checksum (P8). Data for an ended handle or
 an older leader epoch is dropped. The credit returned equals the data received.
@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
 from itertools import islice
 from typing import Any, Final, Protocol, cast
 
@@ -26,10 +27,11 @@ import grpc
 
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.following import Following
+from logcluster.broker.replication.log_changes import LogChanges
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.ports import DirectStream
 from logcluster.broker.replication.replica import Replica
-from logcluster.broker.replication.truncation_guard import can_wait, cuts_compacted_records, guarded, note_refusal
+from logcluster.broker.replication.truncation_guard import cuts_compacted_records, guarded, note_refusal
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.follower import AskAgain, FollowerDecision, Refuse, Restart, Truncate
@@ -46,6 +48,7 @@ from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 from logcluster.runtime.loop_budget import in_turns
 from logcluster.runtime.scope import TaskScope
+from logcluster.storage.log_truncation import Truncation
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import (
     Buffer,
@@ -88,10 +91,13 @@ class ReplicateCall(DirectStream, Protocol):
 
 
 class StreamIdentity(Protocol):
-    """The follower's current identity, the leader that it calls, and the creator of its new logs."""
+    """The follower's current identity, the leader that it calls, and what creates and truncates its logs."""
 
     @property
     def new_logs(self) -> NewLogs: ...
+
+    @property
+    def log_changes(self) -> LogChanges: ...
 
     @property
     def broker_id(self) -> int: ...
@@ -201,6 +207,23 @@ class ReplicaStream:
             if not self._to_report:
                 self._wake()
             self._to_report[subscription] = None
+
+    def truncate(self, following: Following, truncation: Truncation, complete: Callable[[], None]) -> None:
+        """Fetch and report nothing for it until `truncation` has run on a thread, and `complete` on the event loop."""
+        self._drop_subscription(following)
+        following.refusal = None
+        self._identity.log_changes.truncate(truncation, partial(self._end_truncation, following, complete))
+
+    def _end_truncation(self, following: Following, complete: Callable[[], None]) -> None:
+        try:
+            complete()
+        except DiskFull:
+            self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
+        except LogClusterError as error:
+            _log_failed_truncation(following, error)
+        else:
+            failpoint("replication.follower.after_cut")
+            self._subscribe_now(following)
 
     def on_disk_room(self) -> None:
         """There is room for more, or less, than the leader was told."""
@@ -378,6 +401,9 @@ class ReplicaStream:
         log = replica.log
         if following not in self._followed or log.failure is not None:
             return
+        # ablation subscription-after-truncation: False
+        if log.files.is_truncating:
+            return
         position = following.state.position(
             log.leader_epochs, log_start_offset=log.log_start_offset, log_end_offset=log.log_end_offset
         )
@@ -443,7 +469,8 @@ class ReplicaStream:
         subscription = self._by_handle.get(data.handle)
         if subscription is not None and (data.HasField("error") or data.HasField("diverging_epoch")):
             self._take_put_off(subscription)
-            self._on_end(subscription, data)
+            if data.handle in self._by_handle:  # those batches may have ended it already
+                self._on_end(subscription, data)
         else:
             self._on_news(
                 [(data.handle, data.batches, data.high_watermark, data.log_start_offset, data.log_end_offset)]
@@ -491,7 +518,8 @@ class ReplicaStream:
             if batches:
                 self._credit_to_give += len(batches)
                 try:
-                    following.append(batches, times)
+                    if not following.append(batches, times):
+                        continue
                 except LogClusterError as error:
                     self._on_refused(following, error)
                     continue
@@ -590,9 +618,6 @@ class ReplicaStream:
         identity = self._identity
         try:
             match decision:
-                case Truncate() | Restart() if can_wait(following, identity.image, identity.broker_id):
-                    self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
-                    return
                 case Truncate():
                     self._log_truncation(following, decision)
                     failpoint("replication.follower.before_truncate")
@@ -615,19 +640,10 @@ class ReplicaStream:
                     if note_refusal(following, decision):
                         self._identity.note_refusal(following.replica.topic_id_partition)
                     self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
-                    return
                 case AskAgain():
                     self._subscribe_later(following)
-                    return
-        except DiskFull:
-            self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
-            return
         except LogClusterError as error:
-            log.error("truncation_failed", partition=str(following.replica.topic_partition), error=error.message)
-            return
-        failpoint("replication.follower.after_cut")
-        following.refusal = None
-        self._to_subscribe[following] = None
+            _log_failed_truncation(following, error)
 
     def _log_truncation(self, following: Following, decision: Truncate) -> None:
         """Tell what is cut before it is, while the log still knows its end."""
@@ -652,12 +668,19 @@ class ReplicaStream:
 
         def subscribe() -> None:
             self._retry_timers.pop(following, None)
-            if following in self._followed and self._followed[following] is None:
-                self._to_subscribe[following] = None
-                self._wake()
+            self._subscribe_now(following)
 
         if following not in self._retry_timers:
             self._retry_timers[following] = asyncio.get_running_loop().call_later(delay_ms / 1000, subscribe)
+
+    def _subscribe_now(self, following: Following) -> None:
+        if following in self._followed and self._followed[following] is None:
+            self._to_subscribe[following] = None
+            self._wake()
+
+
+def _log_failed_truncation(following: Following, error: LogClusterError) -> None:
+    log.error("truncation_failed", partition=str(following.replica.topic_partition), error=error.message)
 
 
 def _is_being_cancelled() -> bool:

@@ -32,15 +32,6 @@ def guarded(
     )
 
 
-def can_wait(following: Following, image: MetadataImage, broker_id: int) -> bool:
-    """Whether an impaired broker may postpone a truncation, which syncs on the event loop and could freeze it."""
-    replica, own = following.replica, image.brokers.get(broker_id)
-    registration = image.partition(replica.topic_id, replica.index)
-    if registration is None or own is None or not own.impairment or broker_id in registration.in_sync_replicas:
-        return False
-    return len(registration.in_sync_replicas) >= replica.config.min_insync_replicas
-
-
 def cuts_compacted_records(
     following: Following, decision: Truncate, response: pb.PartitionData, image: MetadataImage, broker_id: int
 ) -> bool:

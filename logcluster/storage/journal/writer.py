@@ -6,9 +6,10 @@ checkpoint switches to the other one, syncs the segments that the old one covers
 Invariants:
     Every flushed byte is synced in its segment, or is in a synced entry that is neither fenced nor invalidated.
     A log is fenced before any byte that an entry covers changes. Compaction needs no fence, because it stays below the
-    stored recovery point, which no entry covers.
+    stored recovery point, which no entry covers. Neither does a new log, which waits until no entry covers its name.
 
-`Round.sync`, `retire` and `close` run on any thread, and everything else on the event loop. Failures raise `OSError`.
+`Round.sync`, `sync_log`, `write_fences`, `retire` and `close` run on any thread, and everything else on the event loop.
+Failures raise `OSError`.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import hashlib
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from logcluster.model.errors import DiskFull
@@ -41,6 +43,7 @@ from logcluster.storage.journal.layout import (
 from logcluster.storage.journal.replay import discard_journal
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_flush import about_to_sync, sync_files
+from logcluster.storage.log_truncation import Truncation
 
 GROWTH_BYTES_MIN: Final = 256 * KIB
 GROWTH_BYTES_MAX: Final = 8 * MIB
@@ -85,6 +88,17 @@ class Round[Owner: HasLog]:
 class _CoveredLog(NamedTuple):
     sync_lock: threading.Lock
     paths: list[str]
+
+
+@dataclass(slots=True)
+class Fence:
+    """The file that is to void the entries of the log in `directory`."""
+
+    directory: str
+    path: str
+    covered: list[_CoveredLog]
+    is_created: bool = False
+    is_durable: bool = False
 
 
 class _JournalFile:
@@ -234,28 +248,49 @@ class Journal:
     def _covered(self, directory: str) -> list[_CoveredLog]:
         return [log for file in (self._other, self._active) if (log := file.logs.get(directory))]
 
-    def fence(self, log: PartitionLog) -> None:
-        """Void a log's entries, because it is about to be truncated or replaces a deleted one. Blocks on the disk.
+    def covers(self, directory: str) -> bool:
+        """Whether a restart could replay entries into a log in this directory."""
+        return bool(self._covered(directory))
+
+    def begin_fences(self, truncations: Iterable[Truncation]) -> list[Fence]:
+        """The fences that these truncations need. `write_fences` and `end_fences` are to follow."""
+        fences = [
+            Fence(one.directory, join(self.directory, fence_name(one.key, self._fence_epoch)), covered)
+            for one in truncations
+            if (covered := self._covered(one.directory))
+        ]
+        self._fence_epoch += bool(fences)
+        return fences
+
+    def write_fences(self, fences: Sequence[Fence]) -> None:
+        """Sync the logs' segments, and then void their entries.
 
         Raises:
-            DiskFull: the entries are still valid.
+            DiskFull: the entries may still be valid.
         """
-        covered = self._covered(log.directory)
-        if not covered:
+        if not fences:
             return
         probe("storage.journal.fenced")
         # ablation write-back-before-fence: skip
-        self._write_back(covered)
-        path = join(self.directory, fence_name(log.topic_id_partition, self._fence_epoch))
-        self._fence_epoch += 1
+        self._write_back([log for fence in fences for log in fence.covered])
         failpoint("storage.journal.before_fence")
-        with self._needing_space():
-            self._filesystem.open(path, create=True).close()
-        self._active.fences.append(path)
+        for fence in fences:
+            with self._needing_space():
+                self._filesystem.open(fence.path, create=True).close()
+            fence.is_created = True
         # ablation fence-sync: skip
         self._filesystem.sync_dir(self.directory)
-        self._active.paths.difference_update(*(one.paths for one in covered))
-        self._active.logs.pop(log.directory, None)
+        for fence in fences:
+            fence.is_durable = True
+
+    def end_fences(self, fences: Iterable[Fence]) -> None:
+        """Keep the fences until the active file is retired, which is not before the files with their entries."""
+        active = self._active
+        for fence in fences:
+            if fence.is_created:
+                active.fences.append(fence.path)
+            if fence.is_durable and (log := active.logs.pop(fence.directory, None)):
+                active.paths.difference_update(log.paths)
 
     def rotate(self) -> bool:
         """Continue in the other file. Returns false if that one is not retired yet."""
@@ -330,7 +365,7 @@ class Journal:
         self._check_usable()
 
     def _sync_segments(self, files: Sequence[File]) -> None:
-        """`fence` and `retire` may sync the same segment, and only one of them would receive its write error."""
+        """`write_fences` and `retire` may sync the same segment, and only one of them would receive its write error."""
         with self._syncing:
             if self._sync_error is not None:
                 raise self._sync_error

@@ -18,7 +18,6 @@ from logcluster.broker.coordinators.listeners import Listener, Listeners, ShardS
 from logcluster.broker.coordinators.requests import Handler, Request
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.coordinators.store import StateStore
-from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.coordinators.machine import Coordinator, Entity, RecordCodec, Result
@@ -40,6 +39,7 @@ from logcluster.storage.log_config import LogConfig
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.shard_store import ShardStore
 from logcluster.storage.tail_cache import TailCache
+from support.broker.partitions import FakeStream
 
 TOPIC = "__notes"
 TOPIC_ID = TopicId(b"n" * 16)
@@ -181,19 +181,6 @@ class PartitionHost:
 
     def watch_waiters(self, leadership: Leadership) -> None:
         """A test lets waiters expire."""
-
-
-class FakeStream:
-    """The stream to a leader that never sends anything."""
-
-    def follow(self, following: Following) -> None:
-        """Nothing is sent."""
-
-    def unfollow(self, following: Following) -> None:
-        """Nothing was sent."""
-
-    def on_flushed(self, following: Following) -> None:
-        """Nobody is told."""
 
 
 class GatedDisk:

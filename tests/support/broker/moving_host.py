@@ -37,6 +37,7 @@ class MovingHost:
 
     def __init__(self, **config: str) -> None:
         self.disk = SimulatedDisk()
+        self.executor: Any = InlineDisk()
         self.images = [EMPTY]
         self.manager: Any = None
         self.epoch = 0
@@ -85,7 +86,7 @@ class MovingHost:
             ReplicaSettings(broker_id=1, cluster_id="c"),
             log_manager=logs,
             clock=SystemClock(),
-            disk=InlineDisk(),
+            disk=self.executor,
             channels=type("NoChannels", (), {"channel": lambda *_: None})(),
             controller=None,
             broker_epoch=lambda: self.epoch,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from logcluster.broker.replication.commit_waiters import Notify
 from logcluster.broker.replication.following import Following
@@ -23,6 +24,7 @@ from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
+from logcluster.storage.log_truncation import Truncation, TruncationGroup
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
 
@@ -63,6 +65,10 @@ class FakeStream:
 
     def on_flushed(self, following: Following) -> None:
         self.flushed.append(following)
+
+    def truncate(self, following: Following, truncation: Truncation, complete: Callable[[], None]) -> None:
+        TruncationGroup([truncation]).run()
+        complete()
 
 
 def make_log(disk: SimulatedDisk | None = None, *, segment_bytes: int = 1 << 20) -> PartitionLog:

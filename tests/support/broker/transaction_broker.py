@@ -44,6 +44,7 @@ from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as internal_pb
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, transactions_pb2 as transactions_pb
+from support.broker.partitions import FakeStream
 
 TOPIC_ID = TopicId(b"t" * 16)
 CONTEXT: Any = SimpleNamespace(caller=NOBODY, time_remaining=lambda: 30.0)
@@ -185,7 +186,7 @@ class Broker:
 
     def follow(self) -> Following:
         self.leader_epoch += 1
-        stream: Any = SimpleNamespace(follow=lambda _: None, unfollow=lambda _: None)
+        stream: Any = FakeStream()
         return self.partition.follow(self.registration(2), stream)
 
     def restart(self) -> None:

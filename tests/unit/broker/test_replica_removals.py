@@ -17,7 +17,7 @@ async def test_a_removed_replica_leaves_nothing_and_names_the_leader() -> None:
     host.manager.log_manager.collect_trash()  # the periodic collection must not delay the deletion
     await host.settle()
     assert host.directories == []
-    assert not host.manager.log_manager.is_checkpointed("orders", KEY)
+    assert not host.manager.log_manager.remembers("orders", KEY)
     await host.crash()
 
 

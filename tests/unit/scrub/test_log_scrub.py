@@ -89,6 +89,19 @@ def test_a_transient_error_is_not_damage(scene: Scene, number: int, count: int) 
     assert (scrub.damage, scrub.offset) == (None, 10)
 
 
+def test_files_that_a_thread_is_truncating_are_not_damaged(scene: Scene) -> None:
+    truncation = scene.log.begin_truncation(1)
+    scene.manager.prepare_truncations([truncation]).run()
+    scrub = LogScrub(scene.log, scene.disk, scene.disk.open)
+    for number in range(6):
+        if number == 3:
+            scene.log.complete_truncation(truncation)
+        if (step := scrub.next_step()) is not None:
+            step.run()
+            scrub.complete(step)
+        assert scrub.damage is None
+
+
 def truncate_and_rewrite(scene: Scene) -> None:
     scene.log.truncate_to(1)
     append(scene.log, 9, epoch=5, value=bytes(33))

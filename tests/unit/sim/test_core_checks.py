@@ -13,7 +13,7 @@ from logcluster.core.raft.effects import Persist
 from logcluster.core.raft.messages import Entry, EntryKind, HardState, Snapshot
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.ids import TopicId, TopicPartition
-from logcluster.record.batch import BatchHeader, iterate_headers, read_header, stamp
+from logcluster.record.batch import BatchHeader, read_header, stamp
 from logcluster.record.builder import build_batch
 from logcluster.sim.cores.log_view import LogView, value_of
 from logcluster.sim.cores.process_loop import ProcessDisk, ProcessLoop
@@ -247,7 +247,9 @@ class TestLogView:
         log.truncate_fully_and_start_at(51)
         view.look(log)
         data = written(50, 2) + written(52, 2)
-        log.append_across_start(data, [header for _, header in iterate_headers(data)])
+        log.truncate_fully_and_start_at(50)
+        log.append(data)
+        log.advance_log_start(51)
         log.append(written(54))
         assert view.look(log) == [] and self.same(view, log)
         assert [each.base_offset for each in view.batches] == [50, 52, 54]

@@ -291,7 +291,9 @@ def test_a_replica_that_holds_another_record_diverges() -> None:
 def test_cutting_committed_records() -> None:
     async def act(scene: Scene) -> None:
         follower = scene.followers[0]
-        scene.replica(follower).role.truncate_to(3)
+        replica = scene.replica(follower).replica
+        replica.log.truncate_to(3)
+        replica.high_watermark = scene.replica(follower).follower.high_watermark = 3
         scene.look(follower)
 
     assert found(act) == ["truncation-below-high-watermark"]

@@ -2,12 +2,13 @@
 
 import random
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Any
 
 import pytest
 from support.open_gaps import open_gaps
 
+from logcluster.model.errors import StorageFailure
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.record.batch import stamp
 from logcluster.record.builder import BatchBuilder
@@ -53,10 +54,15 @@ class Storage:
             self.disk,
             self.root,
             on_directory_failure=self.failures.append,
-            on_quarantine=lambda key, error: self.quarantines.append((key, error)),
+            on_quarantine=self._on_quarantine,
             **settings,
         )
         return self.manager
+
+    def _on_quarantine(self, key: TopicIdPartition, error: Exception) -> None:
+        with suppress(StorageFailure):
+            self.manager.mark_quarantined(key)
+            self.quarantines.append((key, error))
 
     def kill(self) -> None:
         self.disk.crash(power_loss=False, rng=random.Random(1))

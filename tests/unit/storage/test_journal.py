@@ -11,7 +11,8 @@ import pytest
 
 from logcluster.cli.debug.verification import _check_journal
 from logcluster.core.compaction.plan import CompactionPolicy
-from logcluster.model.errors import CorruptLog, DiskFull, StorageFailure
+from logcluster.model.errors import CorruptLog, DiskFull, OffsetNotAvailable, StorageFailure
+from logcluster.model.ids import TopicPartition
 from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
 from logcluster.runtime.failpoints import CrashNow
@@ -141,7 +142,7 @@ def test_a_round_that_a_truncation_overtakes_counts_for_nothing(node):
     assert node.log.flushed_offset == 8
 
 
-@pytest.mark.fails_without("fence-at-recreation")
+@pytest.mark.fails_without("journal-before-recreation")
 @pytest.mark.parametrize("how", ["deleted", "quarantined", "restarted"])
 def test_a_new_log_gets_nothing_of_its_predecessor(node, how):
     if how == "deleted":
@@ -151,6 +152,8 @@ def test_a_new_log_gets_nothing_of_its_predecessor(node, how):
     else:
         node.log.fail(CorruptLog("damaged"))
         node.manager.replace_quarantined(node.key)
+    while how != "restarted" and node.manager.remembers("orders", node.key):
+        node.manager.checkpoint()
     write(node)
     assert_recovers(node, node.read_all())
 
@@ -560,3 +563,119 @@ def test_a_crash_at_any_disk_operation_leaves_the_log_as_before_or_after(storage
             assert found.startswith(shorter)
             assert longer.startswith(found)
             assert_recovers(node, found)
+
+
+# -- truncations on a thread -------------------------------------------------------------------------------------------
+
+
+def complete(storage, group):
+    group.end()
+    return [storage.manager.get(one.key).complete_truncation(one) for one in group.truncations]
+
+
+@pytest.mark.fails_without("checkpoint-during-truncation")
+@pytest.mark.parametrize("taken", range(3), ids=["before", "while it waits", "after the thread"])
+@pytest.mark.parametrize("is_written_late", [False, True])
+def test_no_checkpoint_promises_what_a_truncation_drops(node, taken, is_written_late):
+    checkpoint(node)
+    writes = []
+
+    def take_at(step):
+        if step == taken:
+            writes.append(node.manager.prepare_checkpoint())
+            if not is_written_late:
+                writes.pop().run()
+
+    take_at(0)
+    group = node.manager.prepare_truncations([node.log.begin_truncation(4)])
+    take_at(1)
+    group.run()
+    take_at(2)
+    assert complete(node, group) == [4]
+    for pending in writes:
+        pending.run()
+    assert node.manager.stored_recovery_point(node.log) == 4
+    assert_recovers(node, node.read_all())
+
+
+@pytest.mark.parametrize("before_count", range(3))
+@pytest.mark.parametrize("after_count", range(3))
+def test_a_fence_outlives_its_entries_whenever_the_journal_rotates(node, before_count, after_count):
+    group = node.manager.prepare_truncations([node.log.begin_truncation(4)])
+    for _ in range(before_count):
+        node.manager.checkpoint()
+    group.run()
+    for _ in range(after_count):
+        node.manager.checkpoint()
+    complete(node, group)
+    write(node, 3, leader_epoch=1, size=20)
+    assert_recovers(node, node.read_all())
+
+
+def test_truncations_share_the_syncs_of_the_directory(node, batch):
+    logs = [node.manager.get_or_create(TopicPartition("other", index), b"o" * 16) for index in range(20)]
+    for log in logs:
+        log.append(batch(0) + batch(2))
+        log.high_watermark = log.flush()
+    node.manager.checkpoint()
+    for log in logs:
+        log.append(batch(4))
+    node.manager.journal.write([SimpleNamespace(log=log) for log in logs]).sync()
+    group = node.manager.prepare_truncations([log.begin_truncation(2) for log in logs])
+    synced = []
+    node.disk.before_sync = synced.append
+    group.run()
+    assert complete(node, group) == [2] * 20
+    assert [path for path in synced if "/other-" not in path] == ["/data/checkpoint.json.tmp", "/data", JOURNAL]
+    recover(node)
+    assert [node.manager.get(log.topic_id_partition).log_end_offset for log in logs] == [2] * 20
+
+
+def test_files_that_a_thread_has_cut_are_neither_damaged_nor_changed(node):
+    write(node, 20)
+    checkpoint(node)
+    log = node.log
+    log.advance_log_start(20)
+    group = node.manager.prepare_truncations([log.begin_truncation(22)])
+    group.run()
+    node.disk.before_change = lambda *change: pytest.fail(f"{change} during a truncation")
+    for read in (lambda: log.read(30, size_bytes_max=1, end_offset=48), lambda: list(log.headers_from(30))):
+        with pytest.raises(OffsetNotAvailable):
+            read()
+    compact(node)
+    assert log.close_hidden_segments(48) is None
+    assert log.apply_retention(10**13, high_watermark=48, retention_ms=None, retention_bytes=0) == []
+    assert (complete(node, group), log.failure) == ([22], None)
+
+
+@pytest.mark.parametrize("operation", ["open", "sync_dir"])
+@pytest.mark.parametrize("is_restart", [False, True])
+def test_a_truncation_continues_wherever_it_found_no_descriptor(storage, operation, is_restart):
+    for number in count():
+        node = fill(type(storage)())
+        write(node, 12)
+        checkpoint(node)
+        write(node)
+        expected = b"" if is_restart else node.log.read(0, size_bytes_max=1 << 20, end_offset=6).data
+        truncation = node.log.begin_restart(6, b"producers") if is_restart else node.log.begin_truncation(6)
+        calls = count()
+
+        def check_fault(name, path, calls=calls, number=number):
+            if name == operation and next(calls) == number:
+                raise OSError(errno.EMFILE, "too many open files", path)
+
+        node.disk.check_fault = check_fault
+        for attempt in count():  # noqa: B007 - it is used below
+            group = node.manager.prepare_truncations([truncation])
+            group.run()
+            group.end()
+            if truncation.interruption is None:
+                break
+        del node.disk.check_fault
+        assert node.log.complete_truncation(truncation) == 6
+        node.log.check()
+        assert_recovers(node, expected)
+        assert (node.log.log_end_offset, node.failures) == (6, [])
+        if not attempt:
+            assert number > 3
+            return

@@ -143,12 +143,18 @@ def test_flush_publishes_only_what_was_appended_before(storage: Any) -> None:
     assert storage.log.prepare_flush() is None
 
 
-def test_truncation_during_a_flush_makes_its_completion_void(storage: Any) -> None:
+def test_a_truncation_waits_for_the_flush_in_progress(storage: Any) -> None:
     storage.append(12)
-    pending = storage.log.prepare_flush()
-    storage.log.truncate_to(4)
+    log, ready = storage.log, []
+    pending = log.prepare_flush()
+    truncation = log.begin_truncation(4)
+    log.files.after_flush(lambda: ready.append(truncation))
     pending.run()
-    assert storage.log.complete_flush(pending) == 4
+    assert not ready
+    assert log.complete_flush(pending) == 0
+    assert log.prepare_flush() is None
+    storage.manager.prepare_truncations(ready).run()
+    assert log.complete_truncation(truncation) == 4
     storage.append(1, leader_epoch=1)
     assert storage.log.flushed_offset == 4
     assert storage.log.flush() == 6
@@ -274,13 +280,10 @@ def test_truncation_is_durable_before_anything_is_written_over_it(storage: Any) 
         assert storage.log.log_end_offset in {20, 22}
 
 
-@pytest.mark.parametrize("in_flight", [True, False])
-def test_truncation_syncs_earlier_segments_before_it_calls_them_flushed(storage: Any, in_flight: bool) -> None:
+def test_truncation_syncs_earlier_segments_before_it_calls_them_flushed(storage: Any) -> None:
     for seed in range(20):
         storage.__init__()
         storage.append(40)
-        if in_flight:
-            storage.log.prepare_flush()
         storage.log.truncate_to(76)
         assert storage.log.flushed_offset == 76
         storage.lose_power(seed)

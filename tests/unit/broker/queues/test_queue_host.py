@@ -444,7 +444,7 @@ async def test_what_was_said_of_lost_records_does_not_hold_for_new_ones_in_their
         await bench.settle("w1", 4, kind="release", delay_ms=60_000)
         await bench.settle("w1", 5)
         bench.lead(2)
-        bench.partition.replica.truncate_to(0)
+        bench.partition.role.truncate_to(0)
         bench.lead()
         bench.produce(*[b"new-%d" % number for number in range(6)])
         await bench.join()
