@@ -148,6 +148,7 @@ PROBES: Final[Mapping[str, str]] = {
     "storage.checkpoint.no_room": "a periodic checkpoint was skipped for lack of disk space",
     "storage.start.deleted_removed": "a deleted log was removed at startup before any log was opened",
     "storage.start.ballast_released": "the ballast was released at startup because the disk was full",
+    "storage.truncate.together": "several logs were truncated with shared syncs",
     "storage.truncate.whole_segments": "a truncation removed more than the end of the active segment",
     "storage.truncate.everything": "a log was emptied to start over at another offset",
     "storage.truncate.below_checkpoint": "a log was truncated below its checkpoint",

@@ -59,7 +59,7 @@ FAILPOINTS: Final[Mapping[str, str]] = {
     "storage.log.truncate.before_cut": "later segments are renamed, but the last remaining one is not truncated",
     "storage.log.truncate.after_cut": "the last segment is truncated; epochs and snapshots still refer to the old end",
     "storage.log.truncate.before_small_files": "later snapshots are deleted; the epoch file still has the old end",
-    "storage.log.truncate.before_sync_dir": "files are truncated and rewritten, but their directory is not synced",
+    "storage.log.truncate.before_sync_dir": "files are truncated and rewritten; their directory's name may be new",
     "storage.log.restart.before_remove_segments": "a log is about to restart at another offset; nothing is removed yet",
     "storage.log.restart.before_create": "a restarting log's segments are removed, and no new one exists yet",
     "storage.log.retention.before_rename": "retention is about to rename a segment; older ones are renamed",
@@ -87,10 +87,7 @@ FAILPOINTS: Final[Mapping[str, str]] = {
         "a recheck found an offline log intact, but it is still marked as damaged"
     ),
     "storage.second_look.after_remove_mark": "the damage mark of a rechecked log is removed, but not durably",
-    "storage.log_manager.set_aside.before_checkpoint": (
-        "a log is about to be moved aside, and is still in the checkpoint"
-    ),
-    "storage.log_manager.set_aside.before_rename": "a log is removed from the checkpoint, but not renamed yet",
+    "storage.log_manager.set_aside.before_rename": "a log is deleted or replaced, but not renamed yet",
     "storage.log_manager.set_aside.before_sync_dir": "a log's directory is renamed, and that is not durable",
     "storage.log_manager.trash.before_remove": (
         "a renamed file or directory is about to be removed; others may be already"
