@@ -155,6 +155,24 @@ async def _journal(cluster: Cluster) -> None:
     await _rejoin(cluster, 0, 1, 2)
 
 
+async def _truncations(cluster: Cluster) -> None:
+    leader, topics = cluster.others(cluster.controller())[0], (TOPIC, "second", "third")
+    writer = await cluster.writer(linger_ms=0)
+    for topic in topics:
+        await cluster.create_topic(topic, [leader, *cluster.others(leader)])
+        await cluster.send(writer, topic, 2)
+    cluster.isolate(leader)
+    for topic in topics:
+        writer.send(topic, size_bytes=500)
+    await cluster.wait_until(
+        lambda: all(cluster.leader_of(topic) not in (leader, None) for topic in topics), "other replicas lead"
+    )
+    cluster.heal()
+    await cluster.wait_until(lambda: all(len(cluster.in_sync(topic)) == 3 for topic in topics), "the ISRs are complete")
+    for topic in topics:
+        await cluster.send(writer, topic, 1)
+
+
 async def _restarts(cluster: Cluster) -> None:
     await _write(cluster, "first", 5)
     cluster.crash(0)
@@ -275,6 +293,13 @@ SCRIPTS: Final[Mapping[str, Script]] = {
         workload=_IDLE,
         play=_journal,
         reaches=("storage.journal.fenced", "storage.journal.replayed"),
+        settings={"data.checkpoint_interval_ms": 600_000},
+    ),
+    "truncations": Script(
+        title="A returning leader truncates several logs together",
+        workload=_IDLE,
+        play=_truncations,
+        reaches=("storage.truncate.together", "storage.journal.fenced"),
         settings={"data.checkpoint_interval_ms": 600_000},
     ),
     "restarts": Script(

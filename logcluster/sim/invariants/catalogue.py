@@ -89,6 +89,7 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         "queue-key-order": "in a queue ordered by key, at most one record per key is held by a worker",
         "reserve-taken": "no log of a user topic grows into the broker's reserved disk space",
         "turn-too-long": "no turn of a broker's event loop does more than a bounded amount of work",
+        "sync-on-event-loop": "a node with an open listener syncs no file, directory or store on its event loop",
         "core-check": "every component's internal consistency check passes",
         "replicas-differ-at-rest": (
             "at the end, replicas that have caught up have the same bytes (for compacted topics, the same values)"

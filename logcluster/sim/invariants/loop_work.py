@@ -1,11 +1,12 @@
-"""Checks that brokers do a bounded amount of record and partition work per turn of the event loop.
+"""Checks that nodes keep their event loops free: a turn does bounded record and partition work, and never syncs.
 
-A node that validates a million tiny records, or assumes thousands of roles, in one turn sends no heartbeats during that
-time and is fenced.
+A node that validates a million tiny records, assumes thousands of roles, or waits for a slow disk in one turn sends no
+heartbeats during that time and is fenced.
 """
 
 from __future__ import annotations
 
+import traceback
 from typing import Final
 
 from logcluster.runtime.loop_budget import TURN_COST_MAX
@@ -19,10 +20,12 @@ A turn of the loop meets two turns of `LoopTurns`, the end of one and the beginn
 then take one more piece, as may others that waited; the largest piece is a step with a last window of tiny records,
 nearly two turns' worth.
 """
+CALLERS_MAX: Final = 8
+"""The functions that a finding names."""
 
 
 class LoopWork:
-    """Checks turn-too-long."""
+    """Checks turn-too-long and sync-on-event-loop."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -32,6 +35,21 @@ class LoopWork:
         self._work = 0
         self.heaviest = 0
         """The most that any turn of a broker has done."""
+
+    def follow_disks(self) -> None:
+        """Observe the syncs of every node's current disk."""
+        for machine in self._context.world.nodes.values():
+            machine.disk.before_sync = self._on_sync
+
+    def _on_sync(self, path: str) -> None:
+        process = CURRENT_PROCESS.get(None)
+        if process is None or process.is_beside_loop or process.name not in self._names:
+            return
+        if process.is_alive and self._context.world.network.is_listening(process.name):
+            callers = " > ".join(frame.name for frame in traceback.extract_stack(limit=CALLERS_MAX + 1)[:-1])
+            self._context.report(
+                "sync-on-event-loop", callers, f"{process.name} syncs {path} on its event loop: {callers}"
+            )
 
     def spend(self, looks: int) -> None:
         """Somebody has done work; only turns of brokers' event loops count."""

@@ -88,6 +88,7 @@ class Invariants:
     def _follow_disks(self) -> None:
         self._durability.follow_disks()
         self.moves.follow_disks()
+        self.loop_work.follow_disks()
 
     @contextmanager
     def counting(self) -> Iterator[None]:

@@ -19,6 +19,7 @@ from logcluster.model.ids import TopicIdPartition
 from logcluster.node import Node
 from logcluster.sim.clock import SimulatedClock
 from logcluster.sim.disk import SimulatedDisk, _DirectoryNode, _FileNode
+from logcluster.sim.loopback import LoopbackNetwork
 from logcluster.storage.kv_store import KeyValueStore, MemoryKeyValueStore
 from logcluster.storage.raft_store import RaftStore
 from logcluster.storage.set_aside import DELETED_MARK, marked_log
@@ -60,6 +61,9 @@ class WorldView(Protocol):
 
     @property
     def nodes(self) -> Mapping[int, NodeView]: ...
+
+    @property
+    def network(self) -> LoopbackNetwork: ...
 
     @property
     def now_ms(self) -> int: ...
