@@ -34,6 +34,7 @@ async def serve(config: NodeConfig, sources: Mapping[str, str] | None = None, wa
     node = Node(config, sources=sources)
     # The log level belongs to the process, which a node shares with others in tests.
     node.settings.watch(lambda current: current.log.level, logs.set_level)
+    process.tune_garbage_collector()  # before the node serves, so that the second call has little to look at
     async with watcher(node), node:
         # Install these first: until then a signal kills the process, and other nodes already rely on it.
         for number in (signal.SIGTERM, signal.SIGINT):
