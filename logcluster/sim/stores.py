@@ -87,6 +87,7 @@ class StoreHandle:
         self._disk = disk
         self._incarnation = disk.incarnation
         self._is_closed = False
+        disk.before_sync(path)  # RocksDB syncs when it is opened, and when it is closed
 
     def get(self, key: bytes) -> bytes | None:
         self._check()
@@ -105,6 +106,7 @@ class StoreHandle:
 
     def close(self) -> None:
         self._is_closed = True
+        self._disk.before_sync(self._path)
 
     def _check(self) -> None:
         if self._is_closed or self._incarnation != self._disk.incarnation:

@@ -6,9 +6,11 @@ from invariants_support import Scene, found
 from logcluster.storage.kv_store import Batch
 
 SYNCS = {
-    "file": lambda context: context.filesystem.open("/data/identity.json").sync(),
-    "directory": lambda context: context.filesystem.sync_dir("/data"),
-    "store": lambda context: context.open_store("/data/other").write(Batch(), sync=True),
+    "file": lambda context, _: context.filesystem.open("/data/identity.json").sync(),
+    "directory": lambda context, _: context.filesystem.sync_dir("/data"),
+    "store write": lambda _, store: store.write(Batch(), sync=True),
+    "store open": lambda context, _: context.open_store("/data/another"),
+    "store close": lambda _, store: store.close(),
 }
 
 
@@ -17,9 +19,10 @@ def test_a_sync_is_reported_only_on_the_event_loop(kind: str) -> None:
     async def act(scene: Scene) -> None:
         machine = scene.leader
         context = scene.node(machine).context
-        await machine.process.spawn(context.disk.run(lambda: SYNCS[kind](context)), name="thread")
-        machine.process.call(lambda: context.open_store("/data/other").write(Batch(), sync=False))
+        store = context.open_store("/data/other")
+        machine.process.call(lambda: store.write(Batch(), sync=False))
+        await machine.process.spawn(context.disk.run(lambda: SYNCS[kind](context, store)), name="thread")
         assert not scene.invariants.findings
-        machine.process.call(SYNCS[kind], context)
+        machine.process.call(SYNCS[kind], context, store)
 
     assert found(act) == ["sync-on-event-loop"]
