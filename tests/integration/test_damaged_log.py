@@ -157,6 +157,7 @@ async def test_news_of_the_damage_that_comes_after_the_metadata_harms_no_new_log
     partition.log.fail(CorruptLog("found by a scrub"))
     # The word from the reader's thread is still under way when the new leader epoch arrives.
     world.controller.change(leader_id=1, in_sync_replicas=(1, 2))
+    await eventually(lambda: bool(set_aside(world[3]) and list(world[3].manager.partitions)))
     fresh = world[3].partition()
     assert fresh is not partition
     await eventually(lambda: 3 in world.controller.registration().in_sync_replicas)
@@ -170,6 +171,8 @@ async def test_metadata_that_comes_before_the_news_of_the_damage_replaces_no_log
     waiting = world[3].partition()
     waiting.log.fail(CorruptLog("found by a scrub"))
     world.controller.change(leader_id=1, in_sync_replicas=(1, 2), new_epoch=False)
+    await eventually(lambda: bool(world[3].manager.failed_replicas))
+    await asyncio.sleep(0.05)  # for the role that has waited
     assert not set_aside(world[3])
     assert dict(world[3].manager.failed_replicas) == {KEY: 0}
     assert waiting.follower is None

@@ -144,11 +144,7 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
 
     @rule(choice=st.integers(0, 100))
     def truncate_while_flushing(self, choice: int) -> None:
-        pending = self.log.prepare_flush()
-        self.truncate(choice)
-        if pending is not None:
-            pending.run()
-            self.log.complete_flush(pending)
+        self.truncate(choice, while_flushing=True)
         assert self.log.flushed_offset <= self.log.log_end_offset
 
     @rule(choice=st.integers(0, 100))
@@ -156,19 +152,31 @@ class LogUnderPowerLoss(RuleBasedStateMachine):
         self.committed = max(self.committed, self.log_start + (self.flushed - self.log_start) * choice // 100)
         self.log.high_watermark = self.committed
 
+    def truncate_after_flush(self, offset: int) -> int:
+        pending, truncation = self.log.prepare_flush(), self.log.begin_truncation(offset)
+        if pending is not None:
+            pending.run()
+            self.log.complete_flush(pending)
+        group = self.manager.prepare_truncations([truncation])
+        group.run()
+        group.end()
+        return self.log.complete_truncation(truncation)
+
     @rule()
     def checkpoint(self) -> None:
         self.manager.checkpoint()
 
     @rule(choice=st.integers(0, 100), mid_batch=st.booleans())
-    def truncate(self, choice: int, mid_batch: bool = False) -> None:
+    def truncate(self, choice: int, mid_batch: bool = False, while_flushing: bool = False) -> None:
         """Cut anywhere at or above the log start, also below what was committed, as an unclean election would."""
         offsets = [base for base, _, _, _ in self.batches if base >= self.log_start]
         if not offsets:
             return
         offset = offsets[choice * len(offsets) // 101] + (1 if mid_batch else 0)
         before = self.log.flushed_offset
-        end = self.log.truncate_to(offset)
+        end = (
+            self.truncate_after_flush(offset) if while_flushing and offset < self.end else self.log.truncate_to(offset)
+        )
         if offset >= self.end:
             assert (end, self.log.flushed_offset) == (self.end, before)
             return
