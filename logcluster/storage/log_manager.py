@@ -22,7 +22,6 @@ the whole directory.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -34,6 +33,7 @@ from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
+from logcluster.runtime.threads import native_lock
 from logcluster.storage.append_times_file import (
     APPEND_TIMES_FILE,
     encode_append_times,
@@ -132,7 +132,7 @@ class LogManager:
         self._stored: dict[str, PartitionCheckpoint] = {}
         self._checkpoint_version = 0
         """Grows after the stored checkpoint is ready for a truncation, which outdates those that were begun before."""
-        self._checkpointing = threading.Lock()
+        self._checkpointing = native_lock()
         self._times_digest = b""
         """Of the append times on the disk, so that an idle directory writes nothing."""
         self._trash: list[str] = []

@@ -264,7 +264,7 @@ class RoleChanges:
             return
         if partition is None and self._removals.must_wait(topic.name, key):
             return
-        if self._removals.has_damaged_log(key) and self._damaged.may_begin_new_log(registration):
+        if partition is None and self._removals.has_damaged_log(key) and self._damaged.may_begin_new_log(registration):
             self._removals.replace_damaged(f"{topic.name}-{key.partition}", registration)
             self._damaged.forget(key)
             return
