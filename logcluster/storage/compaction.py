@@ -400,12 +400,9 @@ class CompactionPass:
         self.progress.after_bytes += new.size_bytes
         yield Turn.FILES
         self._files.sync_swap()
+        self._files.end_merge()
         yield Turn.OWNER
         self._files.place_index(new)
-        if len(old) > 1:
-            self._files.drop_merged()
-            yield Turn.FILES
-            self._files.end_merge()
 
     def _check_room(self, size_bytes: int) -> None:
         if self._files.free_bytes() - size_bytes < self._request.free_bytes_min:
