@@ -228,11 +228,16 @@ class PartitionCheckpoint(NamedTuple):
 
 
 def write_partition_checkpoints(
-    filesystem: Filesystem, directory: str, checkpoints: Mapping[str, PartitionCheckpoint], *, writer: str = ""
+    filesystem: Filesystem,
+    directory: str,
+    checkpoints: Mapping[str, PartitionCheckpoint],
+    *,
+    writer: str = "",
+    with_name: bool = True,
 ) -> None:
     """Replace the checkpoints of all logs of a directory, keyed by the name of the partition's directory."""
     content = {name: list(checkpoint) for name, checkpoint in checkpoints.items()}
-    write_checked(filesystem, directory, CHECKPOINT_FILE, {"partitions": content}, writer=writer)
+    write_checked(filesystem, directory, CHECKPOINT_FILE, {"partitions": content}, writer=writer, with_name=with_name)
 
 
 def read_partition_checkpoints(filesystem: Filesystem, directory: str) -> dict[str, PartitionCheckpoint] | None:

@@ -403,6 +403,7 @@ class CompactionPass:
         self._files.end_merge()
         yield Turn.OWNER
         self._files.place_index(new)
+        yield Turn.FILES
 
     def _check_room(self, size_bytes: int) -> None:
         if self._files.free_bytes() - size_bytes < self._request.free_bytes_min:

@@ -80,7 +80,8 @@ class CompactionMemory:
         if state.clean_offset > offset:
             probe("storage.compaction.state_lowered")
             state = state.truncated(offset)
-            write_checked(self._filesystem, self._directory, COMPACTION_FILE, self._content(state))
+            write_checked(self._filesystem, self._directory, COMPACTION_FILE, self._content(state), with_name=False)
+            self._filesystem.sync_dir(self._directory)  # a truncation can repeat this, unlike `write_whole`
             self._state = state
 
     @property

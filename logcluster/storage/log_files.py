@@ -364,8 +364,9 @@ class LogFiles:
         self._mark_gaps_end(min(end_offset, self._gaps_end_offset))
         directory, log_directory = self._directories
         for name, content in small_files.items():
-            write_checked(self._filesystem, directory, name, content)
+            write_checked(self._filesystem, directory, name, content, with_name=False)
         failpoint("storage.log.truncate.before_sync_dir")
+        self._filesystem.sync_dir(directory)
         if is_restart or self.has_new_names:
             self._filesystem.sync_dir(log_directory)
 

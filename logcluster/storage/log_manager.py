@@ -671,7 +671,8 @@ class LogManager:
         probe("storage.truncate.below_checkpoint")
         try:
             failpoint("storage.log_manager.lower_checkpoint.before_write")
-            write_partition_checkpoints(self._filesystem, self.directory, checkpoints)
+            write_partition_checkpoints(self._filesystem, self.directory, checkpoints, with_name=False)
+            self._filesystem.sync_dir(self.directory)  # a truncation can repeat this, unlike `write_whole`
         except OSError as error:
             if is_disk_full(error):
                 raise DiskFull(f"the disk of {self.directory} is full", path=self.directory) from error

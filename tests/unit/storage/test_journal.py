@@ -677,5 +677,5 @@ def test_a_truncation_continues_wherever_it_found_no_descriptor(storage, operati
         assert_recovers(node, expected)
         assert (node.log.log_end_offset, node.failures) == (6, [])
         if not attempt:
-            assert number > 3
+            assert number >= 3, "the checkpoint, the journal and the log each have a step"
             return
