@@ -124,7 +124,7 @@ def test_the_culprit_is_named_stays_out_of_sync_and_returns():
     play(script)
 
 
-def test_an_impaired_broker_truncates_only_when_it_is_needed():
+def test_an_impaired_broker_truncates_and_rejoins_when_it_is_needed():
     async def script(stage):
         culprit, other = stage.others(stage.controller())
         await stage.create_topic("u", [culprit, other, stage.controller()])
@@ -134,7 +134,8 @@ def test_an_impaired_broker_truncates_only_when_it_is_needed():
         faults.inject(stage.world, faults.FAULTS["inbound-reject"], [culprit])
         await stage.send(writer, "u")
         await stage.sleep(8_000)
-        assert (stage.log_end(culprit, "u"), stage.log_end(other, "u")) == (2, 1)
+        assert (stage.log_end(culprit, "u"), stage.log_end(other, "u")) == (1, 1)
+        assert culprit not in stage.in_sync("u")
         await stage.ask(lambda client: client.admin.alter_topic("u", {"min.insync.replicas": 3}))
         await stage.wait_until(lambda: culprit in stage.in_sync("u"), "it is needed")
 
