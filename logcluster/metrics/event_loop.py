@@ -52,6 +52,8 @@ class EventLoopWatch:
 
     async def _measure(self, work: LoopWork | None, watch: StallDetector | None) -> None:
         loop = asyncio.get_running_loop()
+        if work is not None:
+            work.longest_work_s = 0.0  # recovery at startup delayed no client
         while True:
             if watch is not None:
                 watch.expect_turn(next_tick(loop, INTERVAL_MS / 1000) - loop.time())
