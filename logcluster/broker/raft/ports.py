@@ -199,7 +199,7 @@ def hindrance(node: RaftNode) -> str | None:
     if is_refused(node):
         return f"this disk is not a voter yet; next: {_READMISSION}"
     if node.strangers:
-        return f"{_voters(node.strangers)} restarted with an empty disk and cannot vote"
+        return f"{_voters(node.strangers)} restarted with another disk and cannot vote; next: {_READMISSION}"
     return None
 
 
@@ -225,8 +225,9 @@ def _voters(node_ids: Sequence[int]) -> str:
 
 
 _READMISSION: Final = (
-    "the active controller makes the new disk a voter once it has caught up; if a majority of the voters lost their "
-    'disks, mount those disks again or see "A majority of voters has lost its disks" in docs/recovery.md'
+    "the active controller makes the new disk a voter once it has caught up; if there is none, start a majority of the "
+    'voters on the disks that they last voted with, or see "A majority of voters has lost its disks" in '
+    "docs/recovery.md"
 )
 _NEXT_STEPS: dict[Obstacle, str] = {
     Obstacle.NOT_A_VOTER: _READMISSION,
@@ -250,8 +251,8 @@ def next_steps(report: BootstrapReport, node_id: int) -> str:
 
 
 def stranger_warning(node_id: int) -> str:
-    """What to know of a voter that came back with another, empty disk."""
-    return f"voter {node_id} restarted with an empty disk and does not count towards a majority; next: {_READMISSION}"
+    """What to know of a voter that came back with another disk."""
+    return f"voter {node_id} restarted with another disk and does not count towards a majority; next: {_READMISSION}"
 
 
 def log_bootstrap_event(effect: BootstrapChanged | StrangerNoticed | EntriesLost, node_id: int) -> None:

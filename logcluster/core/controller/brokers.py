@@ -140,7 +140,9 @@ class Brokers:
                 f"another process is registering as broker {request.broker_id}", broker_id=request.broker_id
             )
         copy = _copy_after_restart(request, before)
-        if copy is not CopyState.LOST:
+        if copy is CopyState.LOST:
+            self._sessions.logs.forget(request.broker_id)
+        else:
             self._sessions.logs.expect(request.broker_id)
         reason = f"broker {request.broker_id} registered again ({copy.value})"
         return self._bulk_changes.leave(request.broker_id, copy=copy, reason=reason, owner=request.incarnation_id)

@@ -182,16 +182,32 @@ class LogReports:
         probe("controller.election.torn_log_waits")
         return None
 
-    def returned_only_copy(self, partition: PartitionRegistration) -> int | None:
-        """The partition's only replica, if it has its records again after its broker had registered with another disk.
+    def returned_log(self, partition: PartitionRegistration) -> int | None:
+        """For a partition whose complete replicas have all registered with other disks: its leader, once they are back.
 
-        An operator who gives up those records, by an unclean election or a rebuild, starts a new history.
+        A new disk gets no records while there is no leader. If every replica has some, the former disks have therefore
+        returned. Records that an operator has given up, by an unclean election or a rebuild, do not count.
         """
-        if len(partition.replicas) != 1:
+        logs = self._current_logs(partition, partition.replicas)
+        if len(logs) < len(partition.replicas) or partition.move is not None:
             return None
-        [broker_id] = partition.replicas
-        entry = self._entries.get((partition.topic_id, partition.partition), {}).get(broker_id)
-        return broker_id if entry is not None and entry.report.last_epoch >= partition.history_epoch else None
+        best = best_copies(logs)[0]
+        return None if _lacks_committed(partition, logs[best], logs) else best
+
+    def best_known(self, partition: PartitionRegistration, candidates: Sequence[int]) -> Sequence[int]:
+        """The candidates for an unclean election that lose least: those with the best reported log, or else all."""
+        logs = self._current_logs(partition, candidates)
+        return best_copies(logs) if logs else candidates
+
+    def _current_logs(self, partition: PartitionRegistration, members: Sequence[int]) -> dict[int, ReplicaReport]:
+        """The reports of those members that have records of the partition's current history."""
+        entries = self._entries.get((partition.topic_id, partition.partition), {})
+        reports = {member: entries[member].report for member in members if member in entries}
+        return {
+            member: report
+            for member, report in reports.items()
+            if report.partition_leader_epoch == partition.leader_epoch and report.last_epoch >= partition.history_epoch
+        }
 
     def _in_sync_at_outage(self, partition: PartitionRegistration) -> Set[int]:
         """The ISR that this controller found, if none of its processes has survived and nobody has led since.

@@ -93,7 +93,7 @@ async def two_disks_lost(world: World) -> None:
         assert term_and_leader(world.nodes[node_id]) == (0, None)
         assert any("voter 2: its cluster is already bootstrapped" in reason for reason in reasons(world.nodes[node_id]))
     assert term_and_leader(world.nodes[2])[1] is None
-    assert f"{NO_LEADER}: voters 0, 1 restarted with an empty disk and cannot vote" in reasons(world.nodes[2])
+    assert f"{NO_LEADER}: voters 0, 1 restarted with another disk and cannot vote" in "; ".join(reasons(world.nodes[2]))
 
 
 def test_a_majority_with_empty_disks_begins_no_new_history() -> None:
@@ -103,7 +103,7 @@ def test_a_majority_with_empty_disks_begins_no_new_history() -> None:
         assert any(
             f"node-{node_id} " in line and "reason=voter 2: its cluster is already bootstrapped" in line for line in log
         )
-        assert any("node-2 " in line and f"voter {node_id} restarted with an empty disk" in line for line in log)
+        assert any("node-2 " in line and f"voter {node_id} restarted with another disk" in line for line in log)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -139,7 +139,7 @@ def test_a_lost_minority_hinders_nobody(seed: int) -> None:
 
     findings, log = run(main, seed=seed)
     assert not findings
-    assert any("voter 1 restarted with an empty disk" in line for line in log)
+    assert any("voter 1 restarted with another disk" in line for line in log)
 
 
 def test_a_node_that_starts_late_is_waited_for_by_name() -> None:

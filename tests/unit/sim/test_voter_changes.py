@@ -278,6 +278,72 @@ def test_an_empty_volume_that_is_mounted_by_mistake_costs_nothing() -> None:
     run(main)
 
 
+async def restart_brokers_on_empty_volumes(world: World) -> dict[int, DiskCopy]:
+    """Broker 1 falls behind, and then those with the last record start on empty volumes. Returns their own."""
+    await world.start()
+
+    async def send(client: Client) -> None:
+        await client.admin.create_topic("orders", assignments=[[1, 2, 3]])
+        async with client.producer() as producer:
+            await producer.send("orders", b"first")
+            down(world, 1)
+            await producer.send("orders", b"last")
+
+    await ask(world, send)
+    for node_id in (2, 3):
+        down(world, node_id)
+    right = {node_id: exchange_volume(world, node_id) for node_id in (2, 3)}
+    world.nodes[1].start()
+    await world.sleep_ms(40_000)
+    assert ClusterView(world).image().topic_by_name("orders").partitions[0].leader_id is None
+    return right
+
+
+async def read_orders(client: Client) -> list[bytes]:
+    async with client.consumer("orders", start="earliest", until="end") as consumer:
+        return [record.value async for record in consumer]
+
+
+def test_a_partition_resumes_when_all_its_logs_are_back() -> None:
+    async def main(world: World) -> None:
+        for node_id, volume in (await restart_brokers_on_empty_volumes(world)).items():
+            exchange_volume(world, node_id, volume)
+        assert await ask(world, read_orders) == [b"first", b"last"]
+
+    run(main, brokers=4, voters=1)
+
+
+def test_an_unclean_election_takes_the_best_log() -> None:
+    async def main(world: World) -> None:
+        exchange_volume(world, 3, (await restart_brokers_on_empty_volumes(world))[3])
+        await world.sleep_ms(5_000)
+        await ask(world, lambda client: client.admin.elect_leaders([("orders", 0)], unclean=True))
+        assert await ask(world, read_orders) == [b"first", b"last"]
+
+    run(main, brokers=4, voters=1)
+
+
+def test_voters_that_return_to_replaced_disks_together_say_what_to_do() -> None:
+    async def main(world: World) -> None:
+        await started_with_records(world)
+        right = {}
+        for node_id in (0, 1):
+            right[node_id] = exchange_volume(world, node_id)
+            await until_whole(world)
+        down(world, 0)
+        down(world, 1)
+        newer = {node_id: exchange_volume(world, node_id, right[node_id]) for node_id in (0, 1)}
+        await world.sleep_ms(5_000)
+        assert "the disks that they last voted with" in reasons(world, 2)
+        own = exchange_volume(world, 0, newer[0])
+        await until_whole(world)
+        exchange_volume(world, 0, own)
+        await until_whole(world)
+        await assert_kept(world, "orders", "single")
+
+    run(main)
+
+
 def test_a_cluster_on_wrong_volumes_does_not_overwrite_a_right_one() -> None:
     async def main(world: World) -> None:
         await started_with_records(world)
