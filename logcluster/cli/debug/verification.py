@@ -28,14 +28,15 @@ from logcluster.storage.journal.layout import JOURNAL_DIRECTORY
 from logcluster.storage.journal.replay import StoredJournal
 from logcluster.storage.segment import INDEX_SUFFIX, LOG_SUFFIX
 
+_REPAIRS_ITSELF: Final = 'restart the node (docs/recovery.md, "A file of the node is damaged")'
 _REMEDIES: Final[Mapping[FindingKind, str]] = {
     FindingKind.RECORDS: (
         "do not edit or delete the files; the broker copies the partition from an intact replica when a read or the "
         'scrub finds the damage. Without such a replica, restore a backup (docs/recovery.md, "A log is damaged")'
     ),
     FindingKind.DERIVED_FILE: "no records are lost; the broker rebuilds this file",
-    FindingKind.NODE_FILE: "restore the file from a copy of this directory, or treat the disk as lost",
-    FindingKind.METADATA: 'treat the disk as lost (docs/recovery.md, "A voter\'s disk is lost")',
+    FindingKind.NODE_FILE: _REPAIRS_ITSELF,
+    FindingKind.METADATA: _REPAIRS_ITSELF,
     FindingKind.JOURNAL: "start all brokers together; this one may lack its last seconds, and fetches them from others",
     FindingKind.TORN_TAIL: "nothing; the write is in progress, or the broker truncates it when it starts",
     FindingKind.QUARANTINED_COPY: "delete this directory once the partition is healthy",
