@@ -17,7 +17,7 @@ from logcluster.api.kafka.codec.primitives import READ_ERRORS
 from logcluster.api.kafka.codec.structures import message_class
 from logcluster.api.kafka.errors import error_code
 from logcluster.api.kafka.requests import NEVER, Answer, Api, MessageHandler, Refusal, Request, RequestHandler, Served
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import ClusterAuthorizationFailed, LogClusterError
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.step_runner import run_in_turns
 
@@ -110,7 +110,10 @@ class MessageApi:
 
     def _refusal(self, error: LogClusterError, version: int) -> Any:
         fields = self.response.fields
-        if "error_code" not in fields or version not in fields["error_code"].versions:
+        if "error_code" not in fields:
+            raise error
+        # A version without the field gets an empty response, which Kafka sends only for a missing permission.
+        if version not in fields["error_code"].versions and not isinstance(error, ClusterAuthorizationFailed):
             raise error
         told = {"error_message": error.message} if "error_message" in fields else {}
         return self.response(error_code=self._code_of(error), **told)
