@@ -66,6 +66,7 @@ class ControllerServicer(controller_pb2_grpc.ControllerServiceServicer):
                 ),
                 feature_level_max=request.feature_level_max,
                 demands_proof_of_nodes=request.demands_proof_of_nodes,
+                history_id=request.history_id if request.HasField("history_id") else None,
             )
         )
         registered = cast(RegisterBrokerResult, result)
@@ -195,6 +196,7 @@ def _heartbeat(request: pb.BrokerSessionRequest) -> Heartbeat:
         lacks_object_store=request.lacks_object_store,
         machine=request.machine,
         external=external_from_pb(request.external),
+        history_id=request.history_id if request.HasField("history_id") else None,
     )
 
 

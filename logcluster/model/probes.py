@@ -172,6 +172,7 @@ PROBES: Final[Mapping[str, str]] = {
     "controller.register.after_unclean_stop": "a broker registered after an unclean shutdown",
     "controller.register.other_disk": "a broker registered with a different disk",
     "controller.register.in_steps": "a broker's registration changed too many replicas for one entry",
+    "controller.register.other_history": "a broker of another cluster with the same ID was rejected",
     "controller.register.refused_too_old": "a broker that cannot read the cluster metadata was rejected",
     "controller.feature_level.raised": "the feature level was raised after every node supported it",
     "controller.session.process_gone": "a broker's process was confirmed dead",

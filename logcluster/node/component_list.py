@@ -18,6 +18,7 @@ from logcluster.node.coordinator_store import CoordinatorStore
 from logcluster.node.core_metrics import CoreMetrics
 from logcluster.node.groups import Groups
 from logcluster.node.health import Health
+from logcluster.node.history import HistoryKeeper
 from logcluster.node.leases import LeasesComponent
 from logcluster.node.messaging import Messaging
 from logcluster.node.moves import Moves
@@ -82,6 +83,7 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     Moves,
     Balance,
     resealing,
+    on_brokers(HistoryKeeper),
     on_brokers(KnownVoters),
     on_brokers(CoordinatorStore),
     on_brokers(Groups),

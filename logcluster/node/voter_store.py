@@ -13,7 +13,7 @@ from typing import NamedTuple
 from logcluster.core.raft.messages import PersistedState
 from logcluster.model.errors import StorageFailure
 from logcluster.node.environment import Environment
-from logcluster.storage.checkpoints import QUORUM_DIRECTORY, PartitionMetadata
+from logcluster.storage.checkpoints import HISTORY_FILE, QUORUM_DIRECTORY, PartitionMetadata
 from logcluster.storage.damaged_files import DAMAGED_MARK
 from logcluster.storage.filesystem import join
 from logcluster.storage.kv_store import KeyValueStore
@@ -37,7 +37,9 @@ def open_voter_store(environment: Environment, *, log_directory_id: bytes, is_fi
     config = environment.config
     path = join(config.data.dir, QUORUM_DIRECTORY)
     has_history = any(
-        name.startswith(QUORUM_DIRECTORY + DAMAGED_MARK) or PartitionMetadata.from_directory_name(name) is not None
+        name == HISTORY_FILE
+        or name.startswith(QUORUM_DIRECTORY + DAMAGED_MARK)
+        or PartitionMetadata.from_directory_name(name) is not None
         for name in environment.filesystem.list(config.data.dir)
     )
     with ExitStack() as on_error:

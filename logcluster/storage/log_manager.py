@@ -6,6 +6,7 @@
     ballast              reserved blocks that are released at startup if the disk is full
     append-times         when the records of each log were stored
     boot.json            the machine's boot ID at the last startup that completed recovery
+    history.json         the history ID of the metadata under which the broker has run
     time.json            a recent cluster time, against which the next start checks its clock
     tiering.json         the location of the object store, if any, for an offline rebuild of the quorum
     clean-shutdown.json  only after a clean close: its broker epoch; removed before any log is opened

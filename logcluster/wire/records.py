@@ -356,8 +356,8 @@ def _small_record_to_pb(record: MetadataRecord) -> pb.MetadataRecord:
                     next_producer_id=record.next_producer_id,
                 )
             )
-        case ClusterRecord(cluster_id=cluster_id):
-            return pb.MetadataRecord(cluster=pb.ClusterRecord(cluster_id=cluster_id))
+        case ClusterRecord(cluster_id=cluster_id, history_id=history_id):
+            return pb.MetadataRecord(cluster=pb.ClusterRecord(cluster_id=cluster_id, history_id=history_id))
         case FeatureLevelRecord(feature_level=feature_level):
             return pb.MetadataRecord(feature_level=pb.FeatureLevelRecord(feature_level=feature_level))
         case NoOpRecord():
@@ -456,7 +456,7 @@ _FROM_PB: Final[dict[str, Callable[[Any], MetadataRecord]]] = {
         broker_epoch=message.broker_epoch,
         next_producer_id=message.next_producer_id,
     ),
-    "cluster": lambda message: ClusterRecord(cluster_id=message.cluster_id),
+    "cluster": lambda message: ClusterRecord(cluster_id=message.cluster_id, history_id=message.history_id),
     "feature_level": _feature_level_from_pb,
     "no_op": lambda message: NoOpRecord(),
     "balance": balance_record_from_pb,

@@ -253,8 +253,8 @@ class QuorumChanges:
             raise InvalidRequest(
                 f"the metadata of node {node_id} shares no voter with this quorum, so it may be another cluster's",
                 hint=(
-                    "check which volume is mounted on every voter; if this quorum is the right one, stop that node, "
-                    "move the `quorum` directory out of its `data.dir`, and start it again"
+                    "check which volume is mounted on every voter; if this quorum is the right one, start that node "
+                    "on an empty `data.dir`"
                 ),
             )
         return Voter(node_id, answer.directory_id, endpoint.host, endpoint.port)

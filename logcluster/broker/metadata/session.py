@@ -114,6 +114,8 @@ class BrokerLifecycle:
     ) -> None:
         self.broker_epoch: int | None = None
         """Of the current registration; None until registered."""
+        self.history_id: bytes | None = None
+        """Once it is set, the broker waits for a controller of this history."""
         self.is_fenced = True
         """As the controller last said."""
         self.is_connected = False
@@ -274,9 +276,6 @@ class BrokerLifecycle:
                 failpoint("broker.register.before")
                 self.broker_epoch = await self._client.register(request)
                 failpoint("broker.register.after")
-            except (InconsistentClusterId, InvalidConfig) as error:
-                self._on_fatal(error)
-                return
             except DuplicateBrokerRegistration as error:
                 now_ms = self._clock.monotonic_ms()
                 if give_up_ms is None:
@@ -287,14 +286,13 @@ class BrokerLifecycle:
                     self._on_fatal(error)
                     return
             except LogClusterError as error:
-                if isinstance(error, UnsupportedVersion) and "feature_level" in error.facts:
-                    probe("broker.lifecycle.too_old")
+                if _is_final(error):
                     self._on_fatal(error)
                     return
                 give_up_ms = None
                 if told is not type(error):  # not at every attempt: there are ten in a second
                     told = type(error)
-                    log.warning("registration_failed", error=error.message)
+                    log.warning("registration_failed", error=error.message, hint=error.hint)
             else:
                 self._client.broker_epoch = self.broker_epoch
                 log.info("registered", broker_id=self._identity.broker_id, broker_epoch=self.broker_epoch)
@@ -325,6 +323,7 @@ class BrokerLifecycle:
             previous_broker_epoch=self._previous_broker_epoch,
             feature_level_max=identity.feature_level_max,
             demands_proof_of_nodes=identity.demands_proof_of_nodes,
+            history_id=self.history_id,
         )
 
     async def _session(self) -> None:
@@ -461,6 +460,7 @@ class BrokerLifecycle:
                 takes_snapshot_parts=True,  # or a controller of 0.14.0 would send a snapshot as one message
                 demands_proof_of_nodes=self._identity.demands_proof_of_nodes,
                 lacks_object_store=self._identity.lacks_object_store,
+                history_id=self.history_id,
                 machine=self._identity.machine,
                 external=external_to_pb(self._identity.external) if self._identity.external.host else None,
                 padding=PATH_TEST_PADDING if self._sequence == first_sequence and self.is_out_of_contact() else b"",
@@ -472,6 +472,15 @@ class BrokerLifecycle:
                     await self._heartbeat_now.wait()
             except TimeoutError:
                 continue
+
+
+def _is_final(refusal: LogClusterError) -> bool:
+    if isinstance(refusal, UnsupportedVersion) and "feature_level" in refusal.facts:
+        probe("broker.lifecycle.too_old")
+        return True
+    if isinstance(refusal, InconsistentClusterId):
+        return "is_same_id" not in refusal.facts  # the voters may only be on wrong volumes
+    return isinstance(refusal, InvalidConfig)
 
 
 def _storage_use(use: Mapping[str, int]) -> list[controller_pb2.StorageUse]:

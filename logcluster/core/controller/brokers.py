@@ -38,6 +38,7 @@ from logcluster.core.controller.requests import (
 )
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
+from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image_records import registration_record
 from logcluster.core.metadata.records import (
     BrokerChangeRecord,
@@ -53,6 +54,7 @@ from logcluster.model.errors import (
     InvalidRequest,
     NotFound,
     Overloaded,
+    StaleBrokerEpoch,
 )
 from logcluster.model.external import ExternalAddress
 from logcluster.model.limits import BROKERS_MAX
@@ -80,7 +82,7 @@ class Brokers:
         registration is the last one: if this controller ends before, the process asks the next one again.
 
         Raises:
-            InconsistentClusterId: the broker belongs to another cluster.
+            InconsistentClusterId: the broker belongs to another cluster, which may have the same ID (`is_same_id`).
             DuplicateBrokerRegistration: another process under this id is believed to run.
         """
         known_cluster_id = self._state.image.cluster_id or self._cluster_id
@@ -89,6 +91,14 @@ class Brokers:
                 f"broker {request.broker_id} belongs to cluster {request.cluster_id!r}, but this cluster is "
                 f"{known_cluster_id!r}",
                 cluster_id=known_cluster_id,
+            )
+        if self._is_other_history(request.history_id):
+            probe("controller.register.other_history")
+            raise InconsistentClusterId(
+                f"the data of broker {request.broker_id} and the metadata of the active controller are from two "
+                "clusters that were founded separately with the same ID",
+                hint='see "A wrong volume was mounted" in docs/recovery.md',
+                is_same_id=True,
             )
         before = self._state.broker(request.broker_id)
         if before is not None and before.incarnation_id == request.incarnation_id:
@@ -116,13 +126,19 @@ class Brokers:
                 return Result(records=(*fenced, *left), response=None, more=replace(request, is_continued=True))
         records: list[MetadataRecord] = []
         if not self._state.image.cluster_id:
-            records.append(ClusterRecord(cluster_id=self._cluster_id))
+            # A voter of 0.14.0 would drop the ID from its snapshots.
+            history_id = request.incarnation_id if self._state.image.feature_level == FEATURE_LEVEL_MAX else b""
+            records.append(ClusterRecord(cluster_id=self._cluster_id, history_id=history_id))
         records.append(_registration(request, broker_epoch=index, fenced=True))
         self._sessions.start(request.broker_id, broker_epoch=index, now_ms=now_ms)
         is_clean = before is not None and _copy_after_restart(request, before) is CopyState.CLEAN
         # ablation marker-is-latest: with is_clean_restart=True
         response = RegisterBrokerResult(broker_epoch=index, is_clean_restart=is_clean)
         return Result(records=(*records, *left), response=response)
+
+    def _is_other_history(self, history_id: bytes | None) -> bool:
+        image = self._state.image
+        return history_id is not None and (not image.cluster_id or history_id != image.history_id)
 
     def _leave_before_return(self, request: RegisterBroker, before: BrokerRegistration) -> list[MetadataRecord]:
         """Take the next step of taking an earlier process's copies for what they are now.
@@ -167,6 +183,8 @@ class Brokers:
         Raises:
             StaleBrokerEpoch: another process has registered under its id, or nobody.
         """
+        if self._is_other_history(request.history_id):  # the same epochs occur in both
+            raise StaleBrokerEpoch(f"broker {request.broker_id} is registered with another cluster")
         broker = check_broker_epoch(self._state, request.broker_id, request.broker_epoch)
         session = self._sessions.heard(
             request.broker_id,

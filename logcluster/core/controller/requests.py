@@ -44,6 +44,8 @@ class RegisterBroker:
     """A further step of the same request."""
     demands_proof_of_nodes: bool = False
     """It lets only nodes do what is for nodes."""
+    history_id: bytes | None = None
+    """That of the metadata under which the broker has run; None if it never has."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,6 +95,7 @@ class Heartbeat:
     """What the broker calls its machine; empty: it does not say."""
     external: ExternalAddress = NO_EXTERNAL_ADDRESS
     lacks_object_store: bool = False
+    history_id: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -130,6 +130,7 @@ class MetadataImage:
     topic_ids: Mapping[str, TopicId]
     next_producer_id: int
     deleted_topic_ids: Mapping[TopicId, None]
+    history_id: bytes = b""
     feature_level: int = FEATURE_LEVEL_FIRST
     group_configs: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     group_bytes_by_owner: Mapping[str, int] = field(default_factory=dict)
@@ -413,7 +414,7 @@ class MetadataDraft:
     def __init__(self, base: MetadataImage, *, notes_changes: bool = True) -> None:
         self._base = base
         self._notes_changes = notes_changes
-        self._cluster_id = base.cluster_id
+        self._cluster_id, self._history_id = base.cluster_id, base.history_id
         self._next_producer_id = base.next_producer_id
         self._feature_level = base.feature_level
         self._brokers: dict[int, BrokerRegistration] | None = None
@@ -473,6 +474,7 @@ class MetadataDraft:
             offset=offset,
             term=term,
             cluster_id=self._cluster_id,
+            history_id=self._history_id,
             brokers=base.brokers if self._brokers is None else self._brokers,
             topics=base.topics if self._topics is None else self._topics,
             topic_ids=base.topic_ids if self._topic_ids is None else self._topic_ids,
@@ -538,7 +540,7 @@ class MetadataDraft:
             case ProducerIdsRecord():
                 self._next_producer_id = record.next_producer_id
             case ClusterRecord():
-                self._cluster_id = record.cluster_id
+                self._cluster_id, self._history_id = record.cluster_id, record.history_id
             case FeatureLevelRecord(feature_level=after):
                 before = self._feature_level
                 invariant(after > before, "the feature level only rises", before=before, after=after)

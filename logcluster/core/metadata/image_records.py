@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
     """See `MetadataImage.to_records`; made one by one, so that a large image can be written in pieces."""
     if image.cluster_id:
-        yield ClusterRecord(cluster_id=image.cluster_id)
+        yield ClusterRecord(cluster_id=image.cluster_id, history_id=image.history_id)
     if image.feature_level > 1:
         yield FeatureLevelRecord(feature_level=image.feature_level)
     for broker_id in sorted(image.brokers):

@@ -24,6 +24,8 @@ class ClusterRecord:
     """Names the cluster; the first record of every cluster."""
 
     cluster_id: str
+    history_id: bytes = b""
+    """Tells apart clusters that were founded with the same ID. Empty if it was founded below feature level 5."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

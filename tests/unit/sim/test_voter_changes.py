@@ -356,13 +356,37 @@ def test_a_cluster_on_wrong_volumes_does_not_overwrite_a_right_one() -> None:
         assert RaftStore(world.nodes[0].store).load() == stored
         with pytest.raises(InvalidRequest, match="may be another cluster's"):
             await ask(world, lambda client: client.admin.replace_voter(0))
+        assert not world.nodes[0].node.loader.image.is_loaded
         for node_id in (1, 2):
             exchange_volume(world, node_id, right[node_id])
             await world.sleep_ms(5_000)
         await until_whole(world)
         await assert_kept(world, "orders", "single")
+        assert not any(machine.last_failure for machine in world.nodes.values())
 
     world = World(1)  # without the invariants, which follow one history
+    world.run(lambda: main(world))
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_broker_waits_for_its_own_cluster_while_the_voter_is_on_a_wrong_volume(is_restarted: bool) -> None:
+    async def main(world: World) -> None:
+        await started_with_records(world)
+        if is_restarted:
+            down(world, 1)
+        with captured(world) as log:
+            right = exchange_volume(world, 0)
+            if is_restarted:
+                world.nodes[1].start()
+            await world.sleep_ms(25_000)
+        assert list(world.nodes[0].node.loader.image.brokers) == [0]
+        assert any("founded separately" in line for line in log.lines)
+        exchange_volume(world, 0, right)
+        await until_whole(world)
+        await assert_kept(world, "orders", "single")
+        assert not any(machine.last_failure for machine in world.nodes.values())
+
+    world = World(1, WorldOptions(brokers=3, voters=1))
     world.run(lambda: main(world))
 
 

@@ -238,6 +238,7 @@ class RegisterBrokerRequest(_message.Message):
     KAFKA_PORT_FIELD_NUMBER: _builtins.int
     DEMANDS_PROOF_OF_NODES_FIELD_NUMBER: _builtins.int
     GATEWAY_FIELD_NUMBER: _builtins.int
+    HISTORY_ID_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     broker_id: _builtins.int
     incarnation_id: _builtins.bytes
@@ -257,6 +258,8 @@ class RegisterBrokerRequest(_message.Message):
     """True if the broker restricts internal calls to authenticated nodes."""
     gateway: _builtins.bool
     """True if the broker must never host a replica."""
+    history_id: _builtins.bytes
+    """From the `ClusterRecord` that the broker knows. Absent if it has never had metadata."""
     def __init__(
         self,
         *,
@@ -274,13 +277,19 @@ class RegisterBrokerRequest(_message.Message):
         kafka_port: _builtins.int = ...,
         demands_proof_of_nodes: _builtins.bool = ...,
         gateway: _builtins.bool = ...,
+        history_id: _builtins.bytes | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_previous_broker_epoch", b"_previous_broker_epoch", "previous_broker_epoch", b"previous_broker_epoch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_history_id", b"_history_id", "_previous_broker_epoch", b"_previous_broker_epoch", "history_id", b"history_id", "previous_broker_epoch", b"previous_broker_epoch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_previous_broker_epoch", b"_previous_broker_epoch", "broker_id", b"broker_id", "cluster_id", b"cluster_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "directory_id", b"directory_id", "feature_level_max", b"feature_level_max", "gateway", b"gateway", "grpc_port", b"grpc_port", "host", b"host", "http_port", b"http_port", "incarnation_id", b"incarnation_id", "kafka_port", b"kafka_port", "lane_port", b"lane_port", "previous_broker_epoch", b"previous_broker_epoch", "rack", b"rack"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_history_id", b"_history_id", "_previous_broker_epoch", b"_previous_broker_epoch", "broker_id", b"broker_id", "cluster_id", b"cluster_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "directory_id", b"directory_id", "feature_level_max", b"feature_level_max", "gateway", b"gateway", "grpc_port", b"grpc_port", "history_id", b"history_id", "host", b"host", "http_port", b"http_port", "incarnation_id", b"incarnation_id", "kafka_port", b"kafka_port", "lane_port", b"lane_port", "previous_broker_epoch", b"previous_broker_epoch", "rack", b"rack"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__history_id: _TypeAlias = _typing.Literal["history_id"]  # noqa: Y015
+    _WhichOneofArgType__history_id: _TypeAlias = _typing.Literal["_history_id", b"_history_id"]  # noqa: Y015
     _WhichOneofReturnType__previous_broker_epoch: _TypeAlias = _typing.Literal["previous_broker_epoch"]  # noqa: Y015
     _WhichOneofArgType__previous_broker_epoch: _TypeAlias = _typing.Literal["_previous_broker_epoch", b"_previous_broker_epoch"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__history_id) -> _WhichOneofReturnType__history_id | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__previous_broker_epoch) -> _WhichOneofReturnType__previous_broker_epoch | None: ...
 
 Global___RegisterBrokerRequest: _TypeAlias = RegisterBrokerRequest  # noqa: Y015
@@ -402,6 +411,7 @@ class BrokerSessionRequest(_message.Message):
     HAS_UNVERIFIED_LOGS_FIELD_NUMBER: _builtins.int
     REPLICA_REPORTS_FIELD_NUMBER: _builtins.int
     PADDING_FIELD_NUMBER: _builtins.int
+    HISTORY_ID_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     broker_epoch: _builtins.int
     metadata_offset: _builtins.int
@@ -438,6 +448,8 @@ class BrokerSessionRequest(_message.Message):
     """In the first message of a session, so that a path which drops large packets does not get the
     broker unfenced on every new connection. The first response is then padded too.
     """
+    history_id: _builtins.bytes
+    """As in the registration."""
     @_builtins.property
     def failed_replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___FailedReplica]:
         """Replicas that went offline because their log is damaged. They neither lead nor count as holding
@@ -491,14 +503,20 @@ class BrokerSessionRequest(_message.Message):
         has_unverified_logs: _builtins.bool | None = ...,
         replica_reports: _abc.Iterable[Global___ReplicaReport] | None = ...,
         padding: _builtins.bytes = ...,
+        history_id: _builtins.bytes | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "external", b"external", "has_unverified_logs", b"has_unverified_logs"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "_history_id", b"_history_id", "external", b"external", "has_unverified_logs", b"has_unverified_logs", "history_id", b"history_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_critical", b"disk_critical", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "has_unverified_logs", b"has_unverified_logs", "lacks_object_store", b"lacks_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "padding", b"padding", "replica_reports", b"replica_reports", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "torn_logs", b"torn_logs", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs", "_history_id", b"_history_id", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "demands_proof_of_nodes", b"demands_proof_of_nodes", "disk_critical", b"disk_critical", "disk_full", b"disk_full", "external", b"external", "failed_replicas", b"failed_replicas", "feature_level_max", b"feature_level_max", "has_unverified_logs", b"has_unverified_logs", "history_id", b"history_id", "lacks_object_store", b"lacks_object_store", "log_directory_failed", b"log_directory_failed", "machine", b"machine", "metadata_offset", b"metadata_offset", "metadata_term", b"metadata_term", "padding", b"padding", "replica_reports", b"replica_reports", "sequence", b"sequence", "storage_use", b"storage_use", "takes_snapshot_parts", b"takes_snapshot_parts", "torn_logs", b"torn_logs", "waiting_use", b"waiting_use", "want_shutdown", b"want_shutdown"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__has_unverified_logs: _TypeAlias = _typing.Literal["has_unverified_logs"]  # noqa: Y015
     _WhichOneofArgType__has_unverified_logs: _TypeAlias = _typing.Literal["_has_unverified_logs", b"_has_unverified_logs"]  # noqa: Y015
+    _WhichOneofReturnType__history_id: _TypeAlias = _typing.Literal["history_id"]  # noqa: Y015
+    _WhichOneofArgType__history_id: _TypeAlias = _typing.Literal["_history_id", b"_history_id"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__has_unverified_logs) -> _WhichOneofReturnType__has_unverified_logs | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__history_id) -> _WhichOneofReturnType__history_id | None: ...
 
 Global___BrokerSessionRequest: _TypeAlias = BrokerSessionRequest  # noqa: Y015
 
