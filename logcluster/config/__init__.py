@@ -92,6 +92,10 @@ class NodeConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     log: LogSection = LogSection()
     metrics: MetricsSection = MetricsSection()
 
+    def other_voters(self) -> dict[int, Endpoint]:
+        """Return `voter_endpoints` without this node."""
+        return {node_id: endpoint for node_id, endpoint in self.voter_endpoints().items() if node_id != self.node.id}
+
     def voter_endpoints(self) -> dict[int, Endpoint]:
         """Return the lane endpoint of every voter by node ID, in the configured order.
 

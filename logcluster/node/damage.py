@@ -6,7 +6,7 @@ copy of the metadata, or the fault may be common to all nodes and pass.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import count
 from typing import Final
 
@@ -17,7 +17,7 @@ from logcluster.model.probes import probe
 from logcluster.node.environment import Environment
 from logcluster.observability import logs
 from logcluster.rpc.channels import ChannelPool
-from logcluster.storage.damaged_files import is_damage, set_aside
+from logcluster.storage.damaged_files import is_damage, rename_damaged
 from logcluster.storage.log_health import storage_failure
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2
 
@@ -40,7 +40,7 @@ async def open_or_replace[Opened](
         StorageFailure, CorruptLog: the failure is not damage, or there is no other voter.
     """
     config = environment.config
-    others = [endpoint for node_id, endpoint in config.voter_endpoints().items() if node_id != config.node.id]
+    others = config.other_voters().values()
     for attempt in count():
         try:
             return open_files()
@@ -54,7 +54,7 @@ async def open_or_replace[Opened](
             log.warning("damaged_node_waits", error=problem, hint=_WAIT_HINT)
         await environment.clock.sleep_ms(RETRY_MS)
     try:
-        kept = set_aside(environment.filesystem, config.data.dir, names)
+        kept = rename_damaged(environment.filesystem, config.data.dir, names)
     except OSError as error:
         raise storage_failure(error, config.data.dir) from error
     probe("storage.start.damaged_files_set_aside")
@@ -62,6 +62,6 @@ async def open_or_replace[Opened](
     return open_files()
 
 
-async def _has_controller(channels: ChannelPool, voters: Sequence[Endpoint], cluster_id: str) -> bool:
+async def _has_controller(channels: ChannelPool, voters: Iterable[Endpoint], cluster_id: str) -> bool:
     responses = await probe_all(channels, voters, controller_pb2.ProbeRequest(cluster_id=cluster_id))
     return any(one.HasField("controller_id") and one.controller_id == one.node_id for one in responses)

@@ -22,7 +22,7 @@ async def check_not_older_cluster(environment: Environment, security: NodeSecuri
     An older voter without a controller is no obstacle: it may have been absent when the others were upgraded.
     """
     config = environment.config
-    others = [endpoint for node_id, endpoint in config.voter_endpoints().items() if node_id != config.node.id]
+    others = config.other_voters().values()
     async with _channels(environment, security) as channels:
         for older in await older_nodes(channels, others, cluster_id=config.cluster.id, node_id=config.node.id):
             if older.HasField("controller_id"):
@@ -36,7 +36,7 @@ async def check_not_cloned_voter(environment: Environment, security: NodeSecurit
     """
     config = environment.config
     request = controller_pb2.ProbeRequest(cluster_id=config.cluster.id)
-    others = [endpoint for node_id, endpoint in config.voter_endpoints().items() if node_id != config.node.id]
+    others = config.other_voters().values()
     async with _channels(environment, security) as channels:
         addresses = {
             Endpoint(voter.host, voter.port)

@@ -27,7 +27,7 @@ def is_damage(error: LogClusterError) -> bool:
     return isinstance(error, CorruptLog) or "damaged" in error.facts
 
 
-def set_aside(filesystem: Filesystem, directory: str, names: Iterable[str]) -> list[str]:
+def rename_damaged(filesystem: Filesystem, directory: str, names: Iterable[str]) -> list[str]:
     """Rename those of the files or directories that exist, durably and in order, and return their new names.
 
     Raises:

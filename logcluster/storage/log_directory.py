@@ -15,7 +15,7 @@ from logcluster.storage.checkpoints import (
     read_checked,
     write_checked,
 )
-from logcluster.storage.damaged_files import damage_error, set_aside
+from logcluster.storage.damaged_files import damage_error, rename_damaged
 from logcluster.storage.filesystem import DirectoryLock, Filesystem, join
 
 log = get_logger("node")
@@ -74,7 +74,7 @@ def identify_directory(
         failpoint("storage.log_directory.before_identity")
     for name in IDENTITY_FILES:
         if _read(filesystem, directory, name) != identity:
-            if kept := set_aside(filesystem, directory, [name]):
+            if kept := rename_damaged(filesystem, directory, [name]):
                 log.warning("damaged_files_set_aside", error=f"{join(directory, name)} is damaged", names=kept)
             write_checked(filesystem, directory, name, identity.to_content())
     return identity

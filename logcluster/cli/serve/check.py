@@ -317,10 +317,9 @@ def advertised_address(config: NodeConfig, wrong: frozenset[str]) -> list[Check]
     if not wrong.isdisjoint({"node.id", "listeners.lane_port", "listeners.host", "listeners.advertised_host"}):
         return []
     try:
-        voters = config.voter_endpoints()
+        others = config.other_voters()
     except InvalidConfig:
         return []
-    others = {node_id: endpoint for node_id, endpoint in voters.items() if node_id != config.node.id}
     own = Endpoint(config.listeners.public_host, config.listeners.lane_port)
     for node_id, endpoint in others.items():
         if (endpoint.host.lower(), endpoint.port) == (own.host.lower(), own.port):
