@@ -27,7 +27,7 @@ from typing import Final, Literal
 from chaos.interfaces import DiskOperation
 from chaos.node_lazy_file import LazyFile
 from logcluster.model.errors import StorageFailure
-from logcluster.storage.filesystem import Closable, Data, DirectoryLock, File, Filesystem
+from logcluster.storage.filesystem import Closable, Data, DirectoryLock, File, Filesystem, Inodes
 from logcluster.storage.kv_store import Batch, KeyValueStore
 from logcluster.storage.posix_filesystem import PosixFilesystem
 
@@ -208,6 +208,9 @@ class HurtFilesystem:
 
     def disk_bytes(self, path: str) -> int:
         return self._inner.disk_bytes(path)
+
+    def inodes(self, path: str) -> Inodes | None:
+        return self._inner.inodes(path)
 
     def can_preallocate(self, directory: str) -> bool:
         return self._inner.can_preallocate(directory)

@@ -20,7 +20,7 @@ from contextlib import suppress
 from typing import Final
 
 from chaos.node_lazy_file import LazyContent, LazyFile
-from logcluster.storage.filesystem import DirectoryLock, File, Filesystem, join
+from logcluster.storage.filesystem import DirectoryLock, File, Filesystem, Inodes, join
 
 SIDE_PREFIX: Final = ".unsynced-"
 """Of names on the disk that no reader sees; whatever has one at a start was lost."""
@@ -181,6 +181,9 @@ class LazyFilesystem:
 
     def disk_bytes(self, path: str) -> int:
         return self._inner.disk_bytes(path)
+
+    def inodes(self, path: str) -> Inodes | None:
+        return self._inner.inodes(path)
 
     def can_preallocate(self, directory: str) -> bool:
         return self._inner.can_preallocate(directory)

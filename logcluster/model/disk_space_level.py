@@ -10,6 +10,11 @@ from logcluster.model.errors import DiskFull, Overloaded
 
 RESERVE_LIMIT: Final = "data.reserve_bytes"
 """As the fact `limit` of a retriable error, it has an administrative call fail at once and not at its timeout."""
+NO_INODES: Final = ": too few inodes are free"
+NO_INODES_HINT: Final = (
+    "delete topics, shorten `retention.ms` or grow the disk; each partition and segment takes several inodes, so use "
+    "fewer partitions or a larger `segment.bytes`; `df -i` shows the free inodes"
+)
 
 
 class DiskSpaceLevel(IntEnum):
@@ -37,10 +42,12 @@ class DiskSpaceLevel(IntEnum):
         return DiskSpaceLevel.FULL if self is DiskSpaceLevel.CRITICAL else DiskSpaceLevel.NONE
 
 
-def disk_full(broker_ids: Sequence[int]) -> DiskFull:
+def disk_full(broker_ids: Sequence[int], *, lacks_inodes: bool = False) -> DiskFull:
     """The error that says whose disks have no room for more records."""
     names = ", ".join(map(str, broker_ids))
     what = f"disk of broker {names} is" if len(broker_ids) == 1 else f"disks of brokers {names} are"
+    if lacks_inodes:
+        return DiskFull(f"the {what} full{NO_INODES}", hint=NO_INODES_HINT, broker_id=names)
     return DiskFull(f"the {what} full", broker_id=names)
 
 

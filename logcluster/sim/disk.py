@@ -22,7 +22,7 @@ from itertools import pairwise
 from logcluster.sim.clock import EPOCH_MS
 from logcluster.storage.checkpoints import FILE_NAME_LENGTH_MAX
 from logcluster.storage.exhaustion import final_error
-from logcluster.storage.filesystem import Data, File
+from logcluster.storage.filesystem import Data, File, Inodes
 
 SECTOR_SIZE_BYTES = 512
 TEAR_PROBABILITY_DEFAULT = 0.3
@@ -300,6 +300,8 @@ class SimulatedDisk:
         before_change: called with the name and path of each operation that is about to change contents or names, or to
             make a change durable. It may raise to prevent the operation.
         descriptors_max: the number of descriptors beyond which an operation that needs one fails with EMFILE.
+        inodes_max: the number of files and directories beyond which creating one fails with ENOSPC, or None if the disk
+            does not count them.
         before_sync: called with the path of each file, directory or store that is about to be synced, changed or not.
         now_ms: the wall clock of the machine.
         tear_probability: the probability that an unsynced write which survives a power loss is only partly kept.
@@ -307,6 +309,7 @@ class SimulatedDisk:
 
     def __init__(self, *, capacity_bytes: int | None = None) -> None:
         self.capacity_bytes = capacity_bytes
+        self.inodes_max: int | None = None
         self.now_ms: Callable[[], int] = lambda: EPOCH_MS
         self.tear_probability = TEAR_PROBABILITY_DEFAULT
         self.before_change: Callable[[str, str], None] = lambda _operation, _path: None
@@ -332,6 +335,7 @@ class SimulatedDisk:
         if node is None:
             if not create:
                 raise _not_found(path)
+            self._need_inode(path)
             self.before_change("create", path)
             node = _FileNode()
             node.modified_ms = self.now_ms()
@@ -363,6 +367,7 @@ class SimulatedDisk:
         for name in _parts(path):
             node = directory.volatile.get(name)
             if node is None:
+                self._need_inode(path)
                 self.before_change("make_dir", path)
                 node = _DirectoryNode()
                 directory.change({name: node})
@@ -428,6 +433,12 @@ class SimulatedDisk:
     def disk_bytes(self, path: str) -> int:
         del path
         return UNBOUNDED_DISK_SIZE_BYTES if self.capacity_bytes is None else self.capacity_bytes
+
+    def inodes(self, path: str) -> Inodes | None:
+        del path
+        if self.inodes_max is None:
+            return None
+        return Inodes(max(0, self.inodes_max - self.used_inodes()), self.inodes_max)
 
     def can_preallocate(self, directory: str) -> bool:
         del directory
@@ -499,6 +510,10 @@ class SimulatedDisk:
         if self.descriptors_max is not None and self.descriptor_count >= self.descriptors_max:
             raise OSError(errno.EMFILE, os.strerror(errno.EMFILE), path)
 
+    def _need_inode(self, path: str) -> None:
+        if self.inodes_max is not None and self.used_inodes() >= self.inodes_max:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), path)
+
     def forget_failures(self) -> None:
         """Let every operation succeed again that `fail_next` was to fail."""
         self._faults.clear()
@@ -554,6 +569,10 @@ class SimulatedDisk:
         """Bytes in all files."""
         return _used_bytes(self._root)
 
+    def used_inodes(self) -> int:
+        """The number of files and directories."""
+        return _used_inodes(self._root)
+
     # -- names ------------------------------------------------------------------------------------------------------
 
     def _find(self, path: str) -> _Node | None:
@@ -602,3 +621,7 @@ def _used_bytes(node: _Node) -> int:
     if isinstance(node, _FileNode):
         return len(node.volatile)
     return sum(_used_bytes(child) for child in node.volatile.values())
+
+
+def _used_inodes(node: _Node) -> int:
+    return 1 if isinstance(node, _FileNode) else 1 + sum(map(_used_inodes, node.volatile.values()))

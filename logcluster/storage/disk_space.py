@@ -4,9 +4,12 @@ Each kind of write stops at its own line, so that the more important ones can us
 state that clients add to internal topics and the metadata, then internal topics altogether, and last compaction and the
 coordinators' store. Leaders stop one level earlier than followers, so that accepted records can still be committed.
 
+Inodes run out like bytes. They have a reserve of their own, and are converted to bytes in the ratio of the two
+reserves. Whichever is scarcer sets the level.
+
 The append path is cheap: appended bytes are subtracted from the last measurement, and the disk is queried again only
 when the next level may have been reached. Other programs also write to the disk, so the owner calls `measure`
-periodically. Everything but `spare_bytes` runs on the event loop.
+periodically. Everything runs on the event loop, unless it says otherwise.
 """
 
 from __future__ import annotations
@@ -16,12 +19,19 @@ from collections.abc import Callable
 from typing import Final
 
 from logcluster.model.disk_space_level import DiskSpaceLevel
-from logcluster.model.limits import MIB
+from logcluster.model.limits import KIB, MIB
 from logcluster.model.probes import probe
-from logcluster.storage.filesystem import Filesystem
+from logcluster.storage.filesystem import Filesystem, Inodes
 
 RESERVE_BYTES_MAX: Final = 1024 * MIB
 """What is kept free by default: an eighth of the disk, but no more than this."""
+RESERVE_INODES_MAX: Final = 4096
+SEGMENT_INODES: Final = 3
+"""A new segment comes with a directory and a start marker, or with an index and a snapshot for its predecessor."""
+_LATER_INODES: Final = 3
+"""A log can add so many files without any append: its leader epochs, an index and a producer snapshot."""
+_INODE_BYTES_MIN: Final = 16 * KIB
+"""More than any filesystem needs for an inode, so that one that allocates them on demand runs out of bytes first."""
 _SHARE: Final = 8
 _COMPACTED_SEGMENT_BYTES_MIN: Final = MIB
 _LINE_EIGHTHS: Final = {
@@ -43,7 +53,8 @@ class DiskSpace:
     Attributes:
         on_change: called with the previous level whenever `room` changes; must be fast.
         room: the current level, from the last measurement and the appends since then.
-        free_bytes, disk_bytes, reserve_bytes: as last measured.
+        free_bytes, disk_bytes, reserve_bytes, inodes: as last measured.
+        usable_bytes: `free_bytes`, or what the free inodes are worth if that is less.
     """
 
     def __init__(self, filesystem: Filesystem, directory: str, *, reserve_bytes: int = 0) -> None:
@@ -56,6 +67,16 @@ class DiskSpace:
         self._directory = directory
         self._is_share = reserve_bytes == 0
         self._left_bytes = 0
+        self.inodes: Inodes | None = None
+        self.usable_bytes = 0
+        self._inode_bytes = 0
+        self._logs: set[str] = set()
+        self._pending_inodes = 0
+
+    @property
+    def lacks_inodes(self) -> bool:
+        """Whether the disk is short of room, and more so of inodes than of bytes."""
+        return self.room is not DiskSpaceLevel.PLENTY and self.usable_bytes < self.free_bytes
 
     def set_reserve(self, reserve_bytes: int) -> None:
         """Change the reserve, and measure again."""
@@ -67,6 +88,31 @@ class DiskSpace:
         self._left_bytes -= size_bytes
         return self.room if self._left_bytes >= 0 else self.measure(size_bytes)
 
+    def add_log(self, directory: str) -> None:
+        """Keep inodes for the files that a log writes later; idempotent; on any thread."""
+        self._logs.add(directory)
+
+    def remove_log(self, directory: str) -> None:
+        """Undo `add_log`; on any thread."""
+        self._logs.discard(directory)
+
+    def note_segment(self, directory: str) -> None:
+        """The log in `directory` begins a segment, which the next `take` considers."""
+        self.add_log(directory)
+        self._left_bytes -= (SEGMENT_INODES + _LATER_INODES) * self._inode_bytes
+
+    def begin_new_log(self, directory: str) -> bool:
+        """Whether there are inodes to create a log ahead of its first append. If so, `end_new_logs` must follow."""
+        if self.take(0) >= DiskSpaceLevel.FULL and self.lacks_inodes:
+            return False
+        self.note_segment(directory)
+        self._pending_inodes += SEGMENT_INODES
+        return True
+
+    def end_new_logs(self, count: int) -> None:
+        """So many logs have been created, and the disk now counts their inodes."""
+        self._pending_inodes -= count * SEGMENT_INODES
+
     def measure(self, size_bytes: int = 0) -> DiskSpaceLevel:
         """Ask the disk what there is room for once `size_bytes` more are written.
 
@@ -76,11 +122,15 @@ class DiskSpace:
         try:
             self.free_bytes = self._filesystem.free_bytes(self._directory)
             self.disk_bytes = self._filesystem.disk_bytes(self._directory)
+            self.inodes = self._filesystem.inodes(self._directory)
             if self._is_share:
                 self.reserve_bytes = min(RESERVE_BYTES_MAX, self.disk_bytes // _SHARE)
         except OSError:
             return self.room  # a disk that fails says so with the next write
-        free_bytes, reserve_bytes, before = self.free_bytes - size_bytes, self.reserve_bytes, self.room
+        self._inode_bytes = 0 if self.inodes is None else self._worth_bytes(self.inodes)
+        self.usable_bytes = self._usable(self.free_bytes, self.inodes)
+        free_bytes = min(self.usable_bytes, self.free_bytes - size_bytes)
+        reserve_bytes, before = self.reserve_bytes, self.room
         room, next_line = DiskSpaceLevel.PLENTY, 0
         for step in _LINE_EIGHTHS:
             line = self.line_bytes(step)
@@ -99,6 +149,22 @@ class DiskSpace:
             self.on_change(before)
         return room
 
+    def _worth_bytes(self, inodes: Inodes) -> int:
+        """The bytes that count as much as one inode."""
+        reserve_inodes = max(1, min(RESERVE_INODES_MAX, inodes.total // _SHARE))
+        return max(_INODE_BYTES_MIN, -(-self.reserve_bytes // reserve_inodes))
+
+    def _usable(self, free_bytes: int, inodes: Inodes | None, *, after_logs: bool = True) -> int:
+        if inodes is None:
+            return free_bytes
+        promised = self._pending_inodes + _LATER_INODES * len(self._logs) if after_logs else 0
+        return min(free_bytes, max(0, inodes.free - promised) * self._worth_bytes(inodes))
+
+    def has_inodes_for_directory(self) -> bool:
+        """Ask the disk whether a user's topic may take more inodes; on any thread. Raises `OSError`."""
+        line = self.line_bytes(DiskSpaceLevel.FULL)
+        return self._usable(line, self._filesystem.inodes(self._directory)) >= line
+
     def line_bytes(self, level: DiskSpaceLevel) -> int:
         """The free space below which a level other than `PLENTY` begins."""
         return self.reserve_bytes * _LINE_EIGHTHS[level] // 8
@@ -110,7 +176,8 @@ class DiskSpace:
 
     def spare_bytes(self) -> int:
         """Ask the disk how much is free above `floor_bytes`; on any thread. Raises `OSError`."""
-        return self._filesystem.free_bytes(self._directory) - self.floor_bytes
+        free_bytes, inodes = self._filesystem.free_bytes(self._directory), self._filesystem.inodes(self._directory)
+        return self._usable(free_bytes, inodes, after_logs=False) - self.floor_bytes
 
     def compacted_segment_bytes_max(self) -> int:
         """The largest segment that compaction can still copy when clients have used all the space that they may."""

@@ -29,7 +29,7 @@ from typing import Final
 
 from logcluster.model.probes import probe
 from logcluster.storage.exhaustion import final_error, is_exhausted
-from logcluster.storage.filesystem import Closable, Data, DirectoryLock, File, SystemFilesystem
+from logcluster.storage.filesystem import Closable, Data, DirectoryLock, File, Inodes, SystemFilesystem
 from logcluster.storage.segment import LOG_SUFFIX
 
 SPARES: Final = 16
@@ -463,6 +463,9 @@ class FileCache:
 
     def disk_bytes(self, path: str) -> int:
         return self.system.disk_bytes(path)
+
+    def inodes(self, path: str) -> Inodes | None:
+        return self.system.inodes(path)
 
     def can_preallocate(self, directory: str) -> bool:
         return self.system.can_preallocate(directory)

@@ -16,9 +16,16 @@ may open, rename and remove files.
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 Data = bytes | bytearray | memoryview
+
+
+class Inodes(NamedTuple):
+    """The inodes of a filesystem. Each file and directory takes one. Some filesystems add more while they have room."""
+
+    free: int
+    total: int
 
 
 class File(Protocol):
@@ -133,6 +140,10 @@ class Filesystem(Protocol):
 
     def disk_bytes(self, path: str) -> int:
         """The size of the filesystem of `path`, free or not."""
+        ...
+
+    def inodes(self, path: str) -> Inodes | None:
+        """The inodes of the filesystem of `path`, or None if it does not count them."""
         ...
 
     def can_preallocate(self, directory: str) -> bool:

@@ -19,6 +19,7 @@ from contextlib import suppress
 from functools import partial
 
 from logcluster.core.replication.append_times import AppendTimes
+from logcluster.model.disk_space_level import NO_INODES
 from logcluster.model.epochs import EpochEnd, LeaderEpochHistory
 from logcluster.model.errors import DiskFull, LogClusterError, Overloaded, ShuttingDown
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
@@ -94,6 +95,8 @@ class PartitionLog:
         self._history.stale_files |= recovered.stale_files
         self.files = LogFiles(filesystem, (self.directory, log_directory), recovered, self._history)
         self._segments = self.files.segments
+        if space is not None and self._segments:
+            space.add_log(self.directory)
         self._reader = LogReader(self._segments, self._history, self._health, self.directory)
         self.transactions = TransactionLookup(self._segments, self._history, self._reader)
         self._tail = tail = LogTail(tail_cache, size_bytes_max=config.tail_cache_bytes_max)
@@ -372,6 +375,8 @@ class PartitionLog:
         Raises: DiskFull, Overloaded, StorageFailure, as `append`.
         """
         try:
+            if self.space is not None and not self.space.has_inodes_for_directory():
+                raise self._disk_full()
             self.files.make_directory()
         except OSError as error:
             raise (self._disk_full() if is_disk_full(error) else self._health.step_failed(error)) from error
@@ -387,6 +392,8 @@ class PartitionLog:
                 return active
             active = self._roll(active)
         active.began_ms = time_ms
+        if self.space is not None:
+            self.space.note_segment(self.directory)
         return active
 
     def _prepare_gaps(self, data: bytes, headers: Sequence[BatchHeader]) -> tuple[bytes, Sequence[BatchHeader]]:
@@ -425,7 +432,8 @@ class PartitionLog:
         return self._disk_full()
 
     def _disk_full(self) -> DiskFull:
-        return DiskFull(f"the disk of {self._log_directory} is full", path=self._log_directory)
+        cause = NO_INODES if self.space is not None and self.space.lacks_inodes else ""
+        return DiskFull(f"the disk of {self._log_directory} is full{cause}", path=self._log_directory)
 
     def assign_leader_epoch(self, leader_epoch: int) -> None:
         """Note that `leader_epoch` starts at the log end, although nothing is written in it yet."""
@@ -730,6 +738,8 @@ class PartitionLog:
                 self.flushed_offset = self.log_end_offset
         finally:
             self.files.close()
+            if self.space is not None:
+                self.space.remove_log(self.directory)
             self._tail.clear()
             if self._health.failure is None:
                 self._health.failure = ShuttingDown(f"the log of {self.topic_partition} is closed")

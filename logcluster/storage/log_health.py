@@ -88,7 +88,7 @@ def storage_failure(error: OSError, path: str) -> StorageFailure:
     if is_disk_full(error):
         probe("storage.disk.full")
     hints = {
-        errno.ENOSPC: "the disk is full: free space, then restart the broker",
+        errno.ENOSPC: "the disk is full: free space or inodes (see `df` and `df -i`), then restart the broker",
         errno.EDQUOT: "the disk quota is exceeded: raise it, then restart the broker",
         errno.EROFS: "the filesystem is read-only: check the disk, remount it, then restart the broker",
         errno.EACCES: "check the owner and the permissions of the directory",

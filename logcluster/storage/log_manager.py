@@ -4,6 +4,7 @@
     lock                 held while a process uses the directory
     checkpoint.json      recovery point, high watermark and log start of each log
     ballast              reserved blocks that are released at startup if the disk is full
+    ballast-inodes/      empty files that are released at startup if the disk has too few free inodes
     append-times         when the records of each log were stored
     boot.json            the machine's boot ID at the last startup that completed recovery
     history.json         the history ID of the metadata under which the broker has run

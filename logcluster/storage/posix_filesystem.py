@@ -17,7 +17,7 @@ import stat
 import sys
 
 from logcluster.storage.exhaustion import final_error, is_exhausted
-from logcluster.storage.filesystem import Data, File, join
+from logcluster.storage.filesystem import Data, File, Inodes, join
 
 _BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
 _NS_PER_MS = 1_000_000
@@ -235,6 +235,11 @@ class PosixFilesystem:
     def disk_bytes(self, path: str) -> int:
         status = os.statvfs(path)
         return status.f_blocks * status.f_frsize
+
+    def inodes(self, path: str) -> Inodes | None:
+        status = os.statvfs(path)
+        # Btrfs reports no total, and CephFS and some shared folders a free count that has nothing to do with it.
+        return Inodes(status.f_ffree, status.f_files) if 0 <= status.f_ffree < status.f_files else None
 
     def can_preallocate(self, directory: str) -> bool:
         path = join(directory, _PROBE_FILE)

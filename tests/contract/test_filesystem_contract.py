@@ -182,4 +182,6 @@ def test_lock_excludes_and_is_given_back(place: Place) -> None:
 def test_free_space_and_boot_id_are_known(place: Place) -> None:
     filesystem, root = place
     assert filesystem.free_bytes(root) > 0
+    inodes = filesystem.inodes(root)
+    assert inodes is None or 0 < inodes.free < inodes.total
     assert filesystem.boot_id() == filesystem.boot_id()

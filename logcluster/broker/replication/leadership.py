@@ -420,7 +420,7 @@ class Leadership(Role[int]):
         # ablation reserve-from-internal-topics: return
         space = self.replica.space
         if space is not None and space.room >= _CRITICAL:
-            raise disk_full([self.leader_id])
+            raise disk_full([self.leader_id], lacks_inodes=space.lacks_inodes)
         if self.state.has_any_follower_short_of_room():
             self.state.check_members_not_full()
 
@@ -431,7 +431,8 @@ class Leadership(Role[int]):
             LeaderNotAvailable: another replica has room, and is about to lead.
             DiskFull: there is nobody else.
         """
-        error = disk_full([self.leader_id])
+        space = self.replica.space
+        error = disk_full([self.leader_id], lacks_inodes=space is not None and space.lacks_inodes)
         if not self.replica.is_internal and self.state.has_successor_with_room():
             probe("produce.refused_until_another_leads")
             raise LeaderNotAvailable(

@@ -18,6 +18,7 @@ from typing import Final
 
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope
+from logcluster.storage.disk_space import DiskSpace
 from logcluster.storage.first_segment import FirstSegment
 from logcluster.storage.log import PartitionLog
 
@@ -29,7 +30,8 @@ THREADS_MAX: Final = 2
 class NewLogs:
     """Tracks the logs whose first segment is being created."""
 
-    def __init__(self, disk: DiskExecutor, scope: TaskScope) -> None:
+    def __init__(self, disk: DiskExecutor, scope: TaskScope, space: DiskSpace) -> None:
+        self._space = space
         self._disk = disk
         self._scope = scope
         self._awaited: dict[PartitionLog, asyncio.Future[None]] = {}
@@ -59,9 +61,12 @@ class NewLogs:
                 segments = [
                     log.files.prepare_first_segment(log.log_end_offset, log.config, log.space)
                     for log in group
-                    if log.failure is None and not log.files.is_there
+                    if log.failure is None and not log.files.is_there and self._space.begin_new_log(log.directory)
                 ]
-                await self._disk.run(partial(_make, segments))
+                try:
+                    await self._disk.run(partial(_make, segments))
+                finally:
+                    self._space.end_new_logs(len(segments))
                 for log in group:
                     self._awaited.pop(log).set_result(None)
         finally:

@@ -126,7 +126,7 @@ class ReplicaManager:
         self.flusher = Flusher(disk, on_failure=self._stop_directory, workers_max=settings.flush_workers_max)
         self.sent_copies = CopyThrottles()
         self.received_copies = CopyThrottles()
-        self.new_logs = NewLogs(disk, self._scope)
+        self.new_logs = NewLogs(disk, self._scope, log_manager.space)
         self.log_changes = LogChanges(log_manager, clock=clock, disk=disk, scope=self._scope)
         self._isr_updates = IsrUpdates(controller, broker_id=settings.broker_id, broker_epoch=broker_epoch, clock=clock)
         self.hosted = HostedPartitions(

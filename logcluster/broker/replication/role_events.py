@@ -15,7 +15,7 @@ from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.registrations import PartitionRegistration
-from logcluster.model.disk_space_level import DiskSpaceLevel
+from logcluster.model.disk_space_level import NO_INODES_HINT, DiskSpaceLevel
 from logcluster.model.errors import DiskFull, LogClusterError
 from logcluster.model.ids import TopicId
 from logcluster.runtime.clock import Clock
@@ -208,7 +208,14 @@ def log_disk_room(path: str, space: DiskSpace, before: DiskSpaceLevel) -> None:
     """A disk has become full, or is so no longer."""
     free_bytes, reserve_bytes = space.free_bytes, space.reserve_bytes
     if before < DiskSpaceLevel.FULL <= space.room:
-        hint = DiskFull.default_hint
-        log.warning("log_directory_full", path=path, free_bytes=free_bytes, reserve_bytes=reserve_bytes, hint=hint)
+        log.warning(
+            "log_directory_full",
+            path=path,
+            cause="inodes" if space.lacks_inodes else "bytes",
+            free_bytes=free_bytes,
+            free_inodes=None if space.inodes is None else space.inodes.free,
+            reserve_bytes=reserve_bytes,
+            hint=NO_INODES_HINT if space.lacks_inodes else DiskFull.default_hint,
+        )
     elif space.room < DiskSpaceLevel.FULL <= before:
         log.info("log_directory_has_room", path=path, free_bytes=free_bytes, reserve_bytes=reserve_bytes)

@@ -298,7 +298,7 @@ class ReplicaUpkeep:
             return
         self._next_space_ms = now_ms + SPACE_CHECK_MS
         if space.measure() is DiskSpaceLevel.PLENTY:
-            if space.free_bytes < EARLY_BALLAST_RESERVES * space.reserve_bytes:
+            if space.usable_bytes < EARLY_BALLAST_RESERVES * space.reserve_bytes:
                 await self._keep_ballast()
             return
         if now_ms >= self._next_early_retention_ms:

@@ -8,6 +8,8 @@ from typing import Any
 
 from logcluster.broker.replication.new_logs import GROUP_MAX, THREADS_MAX, NewLogs
 from logcluster.runtime.scope import TaskScope
+from logcluster.sim.disk import SimulatedDisk
+from logcluster.storage.disk_space import DiskSpace
 
 
 class Disk:
@@ -33,6 +35,7 @@ class Disk:
 class Log:
     """A log, its files and its first segment in one."""
 
+    directory = "/log"
     log_end_offset, config, space, failure, is_there = 0, None, None, None, False
 
     def __init__(self) -> None:
@@ -52,7 +55,7 @@ class Log:
 async def test_many_are_made_in_groups() -> None:
     disk, logs = Disk(), [Log() for _ in range(3 * GROUP_MAX)]
     async with TaskScope("test") as scope:
-        new_logs: Any = NewLogs(disk, scope)
+        new_logs: Any = NewLogs(disk, scope, DiskSpace(SimulatedDisk(), "/"))
         assert not new_logs.is_busy
         made = [new_logs.make(log) for log in logs]
         assert new_logs.make(logs[0]) is made[0]
