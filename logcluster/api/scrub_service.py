@@ -19,4 +19,5 @@ class ScrubServicer(scrub_pb2_grpc.ScrubServiceServicer):
         self, request: pb.VerifyReplicaRequest, context: grpc.aio.ServicerContext[object, object]
     ) -> pb.VerifyReplicaResponse:
         """See `Repairs.verify`."""
-        return pb.VerifyReplicaResponse(intact=self._repairs.verify(TopicId(request.topic_id), request.partition))
+        intact = self._repairs.verify(TopicId(request.topic_id), request.partition, is_urgent=request.urgent)
+        return pb.VerifyReplicaResponse(intact=intact)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from logcluster.api.scrub_service import ScrubServicer
 from logcluster.broker.scrub.passes import ScrubPasses
+from logcluster.broker.scrub.quarantined_copies import QuarantinedCopies
 from logcluster.broker.scrub.reader import ScrubReader
 from logcluster.broker.scrub.repairs import Repairs
 from logcluster.metrics.exposition import Sink
@@ -32,6 +33,7 @@ class Scrub(Component):
             disk=context.disk,
         )
         self.repairs = Repairs(context.replicas, self.reader, context.channels, self._scope)
+        context.replicas.watch_short_disk(QuarantinedCopies(context.replicas, self.repairs, self._scope).make_room)
         self.passes = ScrubPasses(
             context.replicas,
             self.reader,

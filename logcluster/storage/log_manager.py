@@ -13,7 +13,7 @@
     clean-shutdown.json  only after a clean close: its broker epoch; removed before any log is opened
     journal/             recent small appends of all logs; absent after a clean close
     <topic>-<partition>.<topic id>/                the log of a partition
-    <...>.quarantined-<n>/                         a damaged log, kept for operators; never read again
+    <...>.quarantined-<n>/                         a damaged log that was replaced; see `delete_replaced`
     <...>.deleted-<n>/                             a deleted log that is about to be removed
 
 Only `delete` deletes a log, and it must be called only for a committed deletion or move. Logs that are not in the
@@ -71,8 +71,15 @@ from logcluster.storage.log_health import storage_failure
 from logcluster.storage.log_truncation import MapWork, Truncation, TruncationGroup
 from logcluster.storage.long_names import read_identity
 from logcluster.storage.recheck import Recheck
-from logcluster.storage.recovery import RecoveryContext
-from logcluster.storage.set_aside import DELETED_MARK, QUARANTINED_MARK, remove_deleted, unused_name
+from logcluster.storage.recovery import RecoveryContext, read_leader_epochs
+from logcluster.storage.set_aside import (
+    DELETED_MARK,
+    QUARANTINED_MARK,
+    deleted_copy_name,
+    marked_log,
+    remove_deleted,
+    unused_name,
+)
 from logcluster.storage.tail_cache import TailCache
 
 PROGRESS_TOLD_EVERY = 1_000
@@ -97,6 +104,7 @@ class LogManager:
         previous_broker_epoch: the epoch in which the previous run shut down cleanly, or None if it did not.
         quarantined: why each damaged log went offline.
         unmarked: the damaged logs that wait for `mark_quarantined`.
+        replaced: the partition of each quarantined copy that `replace_quarantined` has left, by its directory's name.
         map_work: how work on many logs is spread over threads.
     """
 
@@ -120,6 +128,7 @@ class LogManager:
         self.previous_broker_epoch: int | None = None
         self.quarantined: dict[TopicIdPartition, CorruptLog] = {}
         self.unmarked: dict[TopicIdPartition, PartitionLog] = {}
+        self.replaced: dict[str, TopicIdPartition] = {}
         self.map_work: MapWork = map
         self._end_offsets: dict[TopicIdPartition, int] = {}
         self.failure: StorageFailure | None = None
@@ -214,7 +223,9 @@ class LogManager:
         self.previous_broker_epoch = last.broker_epoch
         self.unverified = UnverifiedLogs(self.torn, was_verified=last.was_verified)
         self._stored = last.checkpoints or {}
-        names = self._list_logs()
+        entries = self._filesystem.list(self.directory)
+        names = [name for name in entries if read_identity(self._filesystem, self.directory, name) is not None]
+        self.replaced = {name: _key_of(copy) for name in entries if (copy := marked_log(name, QUARANTINED_MARK))}
         if names and last.broker_epoch is not None:
             probe("storage.start.clean")
         elif names and last.may_have_lost_unsynced:
@@ -277,10 +288,6 @@ class LogManager:
     def _check_usable(self) -> None:
         if self.failure is not None:
             raise StorageFailure(self.failure.message, hint=self.failure.hint, **self.failure.facts)
-
-    def _list_logs(self) -> list[str]:
-        names = self._filesystem.list(self.directory)
-        return [name for name in names if read_identity(self._filesystem, self.directory, name) is not None]
 
     def _metadata_of(self, name: str) -> PartitionMetadata:
         metadata = read_identity(self._filesystem, self.directory, name)
@@ -392,6 +399,32 @@ class LogManager:
         probe("storage.quarantine.replaced")
         return self._set_aside(topic_id_partition, QUARANTINED_MARK)
 
+    def replaced_epoch(self, name: str) -> int | None:
+        """The last stored leader epoch of a copy in `replaced`; 0 if unknown, and None if it is gone. On any thread."""
+        directory = join(self.directory, name)
+        with suppress(OSError):
+            if not self._filesystem.exists(directory):
+                return None
+            if (epochs := read_leader_epochs(self._filesystem, directory)) is not None:
+                return epochs.latest or 0
+        return 0
+
+    def delete_replaced(self, name: str) -> None:
+        """Delete a copy in `replaced`, as `delete` does a log. Call it only when no record depends on the copy.
+
+        Raises:
+            Overloaded: memory has run out.
+            StorageFailure: the disk failed; the directory has stopped.
+        """
+        try:
+            target = join(self.directory, deleted_copy_name(self._filesystem, self.directory, name))
+            with suppress(FileNotFoundError):
+                self._filesystem.rename(join(self.directory, name), target)
+                self._trash.append(target)
+        except OSError as error:
+            raise self._step_failed(error) from error
+        del self.replaced[name]
+
     def prepare_recheck(self, topic_id_partition: TopicIdPartition) -> Recheck | None:
         """What finds out, on a thread, whether a quarantined log is sound after all; `readmit` takes what it returns.
 
@@ -470,6 +503,8 @@ class LogManager:
             raise self.fail(storage_failure(error, self.directory)) from error
         if mark == DELETED_MARK:
             self._trash.append(target)
+        else:
+            self.replaced[target.rpartition("/")[2]] = key
         return True
 
     def _find_directory(self, key: TopicIdPartition) -> str | None:

@@ -145,7 +145,7 @@ class LogRecovery:
         finish_merge(self._filesystem, self._directory)
         bases = self._list_segments()
         self._check_first_segment(bases[0] if bases else 0)
-        self._epochs_from_file = self._read_epochs()
+        self._epochs_from_file = read_leader_epochs(self._filesystem, self._directory)
         self._open_segments(bases)
         log.log_end_offset = log.segments[-1].next_offset if log.segments else 0
         first = log.segments[0].base_offset if log.segments else 0
@@ -225,13 +225,6 @@ class LogRecovery:
         if log.metadata.has_gaps and self._gaps_limit > log.log_end_offset:
             move_marker(self._filesystem, self._directory, GAPS, log.gaps_end_offset, log.log_end_offset)
             log.gaps_end_offset, self._is_rewritten = log.log_end_offset, True
-
-    def _read_epochs(self) -> LeaderEpochHistory | None:
-        try:
-            content = read_checked(self._filesystem, self._directory, LEADER_EPOCHS_FILE)
-            return None if content is None else LeaderEpochHistory(content["entries"])
-        except CorruptLog, InvariantViolation:
-            return None
 
     # -- segments ---------------------------------------------------------------------------------------------------
 
@@ -479,3 +472,12 @@ def _is_zero(file: File, position: int, end_position: int) -> bool:
             return False
         position += len(chunk)
     return True
+
+
+def read_leader_epochs(filesystem: Filesystem, directory: str) -> LeaderEpochHistory | None:
+    """The stored leader epochs of a log, or None if their file is missing or damaged. Raises `OSError`."""
+    try:
+        content = read_checked(filesystem, directory, LEADER_EPOCHS_FILE)
+        return None if content is None else LeaderEpochHistory(content["entries"])
+    except CorruptLog, InvariantViolation:
+        return None

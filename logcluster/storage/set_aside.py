@@ -1,7 +1,8 @@
 """Names the directories that are set aside in a log directory, and removes the deleted ones.
 
-A directory is never removed under its own name. `LogManager.delete` first renames it, for a committed deletion or move,
-and the new name is the evidence for the removal. A startup needs no other, so it can free space before it has metadata.
+A directory is never removed under its own name. `LogManager` first renames it, for a committed deletion or move or as a
+redundant copy, and the new name is the evidence for the removal. A startup needs no other, so it can free space before
+it has metadata.
 
 A topic's name may contain any mark. Names are therefore matched as a whole: that of a log in use ends in its topic ID.
 """
@@ -29,6 +30,11 @@ def unused_name(filesystem: Filesystem, log_directory: str, name: str, mark: str
 def marked_log(name: str, mark: str) -> PartitionMetadata | None:
     """The log that was set aside under this name with `mark`, or None. Its topic's name may be abbreviated."""
     return PartitionMetadata.from_directory_name(_unmarked(name, mark))
+
+
+def deleted_copy_name(filesystem: Filesystem, log_directory: str, name: str) -> str:
+    """The name under which the quarantined copy `name` can be deleted."""
+    return unused_name(filesystem, log_directory, _unmarked(name, QUARANTINED_MARK), DELETED_MARK)
 
 
 def is_deleted(name: str) -> bool:

@@ -275,6 +275,14 @@ class ReplicaManager:
         """Suspend every automatic deletion whenever this broker's roles or topic settings may be outdated."""
         self._upkeep.may_delete = self.compactor.may_delete = is_informed
 
+    def may_delete(self) -> bool:
+        """Whether automatic deletions are allowed now; see `delete_only_while`."""
+        return self._upkeep.may_delete()
+
+    def watch_short_disk(self, make_room: Callable[[], None]) -> None:
+        """Have `make_room` called every few seconds while the disk is short of space."""
+        self._upkeep.make_room = make_room
+
     def watch_retention(self, release: Callable[[Partition, int], int]) -> Callable[[Partition], None]:
         """Have retention ask before it deletes records; returns what makes it look at a partition again.
 

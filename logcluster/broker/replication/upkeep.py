@@ -82,6 +82,7 @@ class ReplicaUpkeep:
         release: given the offset below which retention wants to delete a partition's records, returns the offset below
             which it may do so now. It is not consulted while the disk is full.
         may_delete: see `ReplicaManager.delete_only_while`.
+        make_room: see `ReplicaManager.watch_short_disk`.
         read_offset: see `ReplicaManager.keep_unread`.
     """
 
@@ -98,6 +99,7 @@ class ReplicaUpkeep:
     ) -> None:
         self.release: Callable[[Partition, int], int] | None = None
         self.may_delete: Callable[[], bool] = lambda: True
+        self.make_room: Callable[[], None] = lambda: None
         self.read_offset: Callable[[TopicIdPartition, int], int] = lambda _, offset: offset
         self.producer_budget: ProducerBudget | None = None
         self.holds = DeletionHolds()
@@ -303,6 +305,7 @@ class ReplicaUpkeep:
             return
         if now_ms >= self._next_early_retention_ms:
             self._next_early_retention_ms = now_ms + EARLY_RETENTION_MS
+            self.make_room()
             await self.apply_retention(now_ms)
             await self._keep_ballast()
         await self._empty_trash(now_ms, at_once=True)

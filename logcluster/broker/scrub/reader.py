@@ -45,14 +45,19 @@ class ScrubReader:
         self._clock = clock
         self._disk = disk
         self._lock = asyncio.Lock()
+        self._urgent_lock = asyncio.Lock()
 
     def begin(self, stored: PartitionLog, *, start_offset: int = 0) -> LogScrub:
         """Prepare a pass over a log."""
         return LogScrub(stored, self._filesystem, self._open_file, start_offset=start_offset)
 
-    async def advance(self, scrub: LogScrub) -> bool:
-        """Take one step. Returns False if there is nothing left to verify, or if `scrub.damage` is set."""
-        async with self._lock:
+    async def advance(self, scrub: LogScrub, *, is_urgent: bool = False) -> bool:
+        """Take one step. Returns False if there is nothing left to verify, or if `scrub.damage` is set.
+
+        Args:
+            is_urgent: neither pause, nor wait for the pauses of other scrubs.
+        """
+        async with self._urgent_lock if is_urgent else self._lock:
             step = scrub.next_step()
             if step is None:
                 return False
@@ -61,7 +66,8 @@ class ScrubReader:
                 self.rebuilt_index_count += 1
                 log.warning("index_rebuilt", partition=str(scrub.log.topic_partition), path=step.segment.index_path)
             self.read_bytes += step.read_bytes
-            await self._pause(max(step.read_bytes, STEP_COST_BYTES_MIN))
+            if not is_urgent:
+                await self._pause(max(step.read_bytes, STEP_COST_BYTES_MIN))
         return scrub.damage is None
 
     async def finish(self, scrub: LogScrub) -> None:

@@ -36,6 +36,7 @@ REREAD_INTERVAL_MS: Final = 300_000
 class _Verification:
     asked_ms: int
     is_intact: bool = False
+    is_urgent: bool = False
 
 
 class Repairs:
@@ -73,8 +74,11 @@ class Repairs:
         )
         self._scope.spawn(self._repair(scrub), name="repair")
 
-    def verify(self, topic_id: TopicId, partition: int) -> bool | None:
+    def verify(self, topic_id: TopicId, partition: int, *, is_urgent: bool = False) -> bool | None:
         """Return whether a log is intact, or None while it is being verified.
+
+        Args:
+            is_urgent: see `ScrubReader.advance`.
 
         Raises:
             UnknownTopicId, NotLeaderOrFollower: the partition is not hosted here.
@@ -87,6 +91,7 @@ class Repairs:
             verification = self._verifications[stored] = _Verification(0)
             self._scope.spawn(self._verify(stored, verification), name="verify")
         verification.asked_ms = self._clock.monotonic_ms()
+        verification.is_urgent |= is_urgent
         return verification.is_intact or None
 
     async def _verify(self, stored: PartitionLog, verification: _Verification) -> None:
@@ -94,7 +99,7 @@ class Repairs:
             return self._clock.monotonic_ms() - verification.asked_ms < RESULT_RETENTION_MS
 
         scrub = self._reader.begin(stored)
-        while await self._reader.advance(scrub):
+        while await self._reader.advance(scrub, is_urgent=verification.is_urgent):
             if not is_wanted():
                 break
         else:
@@ -110,7 +115,7 @@ class Repairs:
         logged: set[RepairObstacle] = set()
         read_ms = self._clock.monotonic_ms()
         while scrub.damage is not None and self._is_hosted(stored):
-            intact = {} if self._local_obstacle(stored) else await self._ask_peers(stored.topic_id_partition)
+            intact = {} if self._local_obstacle(stored) else await self.ask_peers(stored.topic_id_partition)
             if not self._is_hosted(stored):
                 break
             # ablation scrub-verifies-peers: self._local_obstacle(stored)
@@ -153,12 +158,12 @@ class Repairs:
         assert registration is not None
         return peer_obstacle(registration, self._replicas.broker_id, intact)
 
-    async def _ask_peers(self, key: TopicIdPartition) -> dict[int, bool | None]:
-        """Return the responses of the other in-sync replicas."""
+    async def ask_peers(self, key: TopicIdPartition, *, is_urgent: bool = False) -> dict[int, bool | None]:
+        """Return the responses of the other in-sync replicas to `verify`."""
         image = self._replicas.image
         registration = image.partition(key.topic_id, key.partition)
         assert registration is not None
-        request = scrub_pb2.VerifyReplicaRequest(topic_id=key.topic_id, partition=key.partition)
+        request = scrub_pb2.VerifyReplicaRequest(topic_id=key.topic_id, partition=key.partition, urgent=is_urgent)
         intact: dict[int, bool | None] = {}
         for broker_id in registration.in_sync_replicas:
             broker = image.brokers.get(broker_id)

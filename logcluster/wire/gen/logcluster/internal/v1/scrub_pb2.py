@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"logcluster/internal/v1/scrub.proto\x12\x16logcluster.internal.v1\";\n\x14VerifyReplicaRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\"7\n\x15VerifyReplicaResponse\x12\x13\n\x06intact\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\t\n\x07_intact2|\n\x0cScrubService\x12l\n\rVerifyReplica\x12,.logcluster.internal.v1.VerifyReplicaRequest\x1a-.logcluster.internal.v1.VerifyReplicaResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"logcluster/internal/v1/scrub.proto\x12\x16logcluster.internal.v1\"K\n\x14VerifyReplicaRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06urgent\x18\x03 \x01(\x08\"7\n\x15VerifyReplicaResponse\x12\x13\n\x06intact\x18\x01 \x01(\x08H\x00\x88\x01\x01\x42\t\n\x07_intact2|\n\x0cScrubService\x12l\n\rVerifyReplica\x12,.logcluster.internal.v1.VerifyReplicaRequest\x1a-.logcluster.internal.v1.VerifyReplicaResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,9 +22,9 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'logcluster.internal.v1.scru
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_VERIFYREPLICAREQUEST']._serialized_start=62
-  _globals['_VERIFYREPLICAREQUEST']._serialized_end=121
-  _globals['_VERIFYREPLICARESPONSE']._serialized_start=123
-  _globals['_VERIFYREPLICARESPONSE']._serialized_end=178
-  _globals['_SCRUBSERVICE']._serialized_start=180
-  _globals['_SCRUBSERVICE']._serialized_end=304
+  _globals['_VERIFYREPLICAREQUEST']._serialized_end=137
+  _globals['_VERIFYREPLICARESPONSE']._serialized_start=139
+  _globals['_VERIFYREPLICARESPONSE']._serialized_end=194
+  _globals['_SCRUBSERVICE']._serialized_start=196
+  _globals['_SCRUBSERVICE']._serialized_end=320
 # @@protoc_insertion_point(module_scope)
