@@ -31,7 +31,10 @@ BALLAST_BYTES_MAX: Final = 16 * MIB
 PLENTY_BYTES: Final = 4 * BALLAST_BYTES_MAX
 """With so much free, the deleted files of each log can wait until the log is opened."""
 WORKING_BYTES_MAX: Final = 4 * MIB
-"""The ballast leaves so much free, or an eighth of the reserve, so that the quorum can commit deletions."""
+"""The ballast leaves up to so much free, so that the quorum can commit deletions.
+
+Another program may take it after every start. It is therefore at most a quarter of what is left.
+"""
 BALLAST_DIRECTORY: Final = "ballast-inodes"
 BALLAST_INODES_MAX: Final = 64
 WORKING_INODES: Final = 4
@@ -91,12 +94,13 @@ def keep_ballast(filesystem: Filesystem, directory: str, reserve_bytes: int, *, 
 
 def _keep_bytes(filesystem: Filesystem, directory: str, reserve_bytes: int, seed: bytes) -> bool:
     target_bytes = min(BALLAST_BYTES_MAX, reserve_bytes // 2)
-    working_bytes = min(WORKING_BYTES_MAX, reserve_bytes // 8)
     with closing(filesystem.open(join(directory, BALLAST_FILE), create=True)) as file:
         if file.size() and not any(file.read_at(0, _SAMPLE_BYTES)):
             file.truncate(0)
         size_bytes = file.size()
-        end = min(target_bytes, size_bytes + filesystem.free_bytes(directory) - working_bytes)
+        available_bytes = size_bytes + filesystem.free_bytes(directory)
+        working_bytes = min(WORKING_BYTES_MAX, reserve_bytes // 8, available_bytes // 4)
+        end = min(target_bytes, available_bytes - working_bytes)
         if end > size_bytes:
             for position in range(size_bytes, end, _CHUNK_BYTES):
                 noise = shake_128(b"%d:%b" % (position, seed))

@@ -92,7 +92,7 @@ os._exit(0)
 
 @pytest.mark.medium
 def test_the_stores_open_several_times_although_every_free_byte_is_taken_after_each_crash(disk: Path) -> None:
-    for number in range(4):
+    for number in range(8):
         done = subprocess.run(
             [sys.executable, "-c", RUN_AND_CRASH, disk / "data"], capture_output=True, text=True, check=False
         )
