@@ -23,6 +23,8 @@ CARRIED_COST_MAX: Final = TURN_COST_MAX // 16
 BRIEF_PER_TURN: Final = 32
 """The number of brief steps that may resume in one turn, ahead of long ones."""
 BYTES_PER_FREE_TURN: Final = 64 * 1024
+FREE_PARTITIONS_MAX: Final = 32
+"""A message about so few partitions is not charged, which keeps the resets of the budget off the usual path."""
 
 
 class LoopBudget:
@@ -98,6 +100,11 @@ def _resume(waiting: deque[asyncio.Future[None]], count: int) -> None:
         if not future.done():
             future.set_result(None)
             count -= 1
+
+
+def partitions_cost(count: int, per_turn: int = PARTITIONS_PER_TURN) -> int:
+    """The cost of a message about `count` partitions, if `per_turn` of them fill a turn."""
+    return 0 if count <= FREE_PARTITIONS_MAX else count * TURN_COST_MAX // per_turn
 
 
 async def in_turns[Item](

@@ -48,7 +48,7 @@ from logcluster.record.header import CONTROL_FLAG
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
-from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, in_turns
+from logcluster.runtime.loop_budget import PARTITIONS_PER_TURN, LoopBudget, in_turns, partitions_cost
 from logcluster.runtime.scope import TaskScope
 from logcluster.storage.batch_scan import OFFSET_MAX, has_batch
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
@@ -180,6 +180,7 @@ class ReplicaFeed:
     """All subscriptions of one follower broker on one stream.
 
     Args:
+        turns: limits the reports per turn when many messages arrive together.
         throttles, scope: for the copies of moves; see `Copier`.
     """
 
@@ -193,6 +194,7 @@ class ReplicaFeed:
         find_partition: PartitionLookup,
         clock: Clock,
         disk: DiskExecutor,
+        turns: LoopBudget,
         throttles: CopyThrottles,
         scope: TaskScope,
     ) -> None:
@@ -204,6 +206,7 @@ class ReplicaFeed:
         self._find_partition = find_partition
         self._clock = clock
         self._disk = disk
+        self._turns = turns
         self._loop = asyncio.get_running_loop()
         self._credit_bytes = 0
         self._starved: dict[FeedSubscription, None] = {}
@@ -234,7 +237,7 @@ class ReplicaFeed:
 
     def _take_directly(self, payload: Buffer) -> bool:
         """Take in a few reports; what else comes is for `take`."""
-        if self._is_taking or not has_fixed_fields(payload):
+        if self._is_taking or self._turns.is_full or not has_fixed_fields(payload):
             return False
         try:
             reports, credit_bytes = decode_reports(payload)
@@ -242,6 +245,7 @@ class ReplicaFeed:
             return False  # who reads the stream ends it
         if len(reports) > PARTITIONS_PER_TURN:
             return False
+        self._turns.spend(partitions_cost(len(reports)))
         if credit_bytes:
             self._add_credit(credit_bytes)
         self._on_reports(reports)
@@ -264,6 +268,7 @@ class ReplicaFeed:
             if isinstance(request, pb.ReplicateRequest):
                 await self._take_changes(request)
             async for part in in_turns(reports, self._clock):
+                await self._turns.begin(partitions_cost(len(part)))
                 self._on_reports(part)
         finally:
             self._is_taking = False

@@ -44,6 +44,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.fan_out import together
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import FaultHandler, TaskScope
 from logcluster.runtime.turn_end import TurnEnd
 from logcluster.storage.log_manager import LogManager
@@ -116,6 +117,8 @@ class ReplicaManager:
         self.disk = disk
         self.turn_end = TurnEnd()
         """The node replaces it with the one that its connections use."""
+        self.turns = LoopBudget()
+        """For what all streams and feeds receive. It is not the budget of requests, so neither delays the other."""
         self.failure: LogClusterError | None = None
         self._broker_epoch = broker_epoch
         self._on_failure = on_failure
@@ -372,6 +375,7 @@ class ReplicaManager:
             find_partition=self.hosted.partition_by_id,
             clock=self.clock,
             disk=self.disk,
+            turns=self.turns,
             throttles=self.sent_copies,
             scope=self._scope,
         )

@@ -3,7 +3,8 @@
 The follower sends its position, verifies the checksum of every batch that it receives, appends it, and reports
 progress. With `flush.mode=async` it reports its log end at once, and with `sync` the flushed offset as soon as that
 advances. All of this happens as data is read from the socket, and reports are sent together just before the connection
-writes. Only work that spans several turns of the event loop needs the stream's task.
+writes. Only work that spans several turns of the event loop needs the stream's task: a large message, or the messages
+that arrive after the turn's budget is spent.
 
 When many logs get their first batch, those batches wait for their files without blocking other partitions. A divergence
 or a range error ends a subscription on the leader. The log is then truncated as `core.replication.follower` decides,
@@ -46,7 +47,7 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
-from logcluster.runtime.loop_budget import in_turns
+from logcluster.runtime.loop_budget import LoopBudget, in_turns, partitions_cost
 from logcluster.runtime.scope import TaskScope
 from logcluster.storage.log_truncation import Truncation
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
@@ -98,6 +99,9 @@ class StreamIdentity(Protocol):
 
     @property
     def log_changes(self) -> LogChanges: ...
+
+    @property
+    def turns(self) -> LoopBudget: ...
 
     @property
     def broker_id(self) -> int: ...
@@ -152,6 +156,7 @@ class ReplicaStream:
     ) -> None:
         self.leader_id = leader_id
         self._new_logs = identity.new_logs
+        self._turns = identity.turns
         self._identity = identity
         self._open_channel = open_channel
         self._clock = clock
@@ -429,7 +434,7 @@ class ReplicaStream:
 
     def _take_directly(self, payload: Buffer) -> bool:
         """Take in news of a few partitions; what else comes is for `_take`."""
-        if self._is_taking or not has_fixed_fields(payload):
+        if self._is_taking or self._turns.is_full or not has_fixed_fields(payload):
             return False
         try:
             news = decode_data(payload)
@@ -437,6 +442,7 @@ class ReplicaStream:
             return False  # who reads the stream ends it
         if len(news) > PARTITIONS_PER_TURN:
             return False
+        self._turns.spend(partitions_cost(len(news), PARTITIONS_PER_TURN))
         self._new_log_count = 0
         self._on_news(news)
         return True
@@ -453,6 +459,7 @@ class ReplicaStream:
         self._is_taking = True
         try:
             async for part in in_turns(partitions, self._clock, size=PARTITIONS_PER_TURN):
+                await self._turns.begin(partitions_cost(len(part), PARTITIONS_PER_TURN))
                 self._new_log_count = 0
                 for item in part:
                     if isinstance(item, tuple):

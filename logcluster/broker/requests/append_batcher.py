@@ -1,7 +1,8 @@
 """Appends the batches that arrived in one turn of the event loop, grouped by partition and in order.
 
 Writing, offering to followers, advancing the high watermark and responding happen once per group. This reduces the
-cost per batch under load, and adds none for a single batch.
+cost per batch under load, and adds none for a single batch. Partitions beyond `PARTITIONS_PER_ROUND` stay for the next
+rounds, oldest first, and their later batches join them there.
 
 Invariant: leadership is checked in the same turn in which the batches are appended.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
@@ -35,6 +37,8 @@ from logcluster.runtime.turn_end import TurnEnd
 
 NEW_LOG_COST: Final = 600
 """Of the first batch of a log, in the unit of `LoopBudget`: its directory and file are made."""
+PARTITIONS_PER_ROUND: Final = 100
+"""Each takes a write, and perhaps the opening of its file. One message to a follower holds as many."""
 LATENESS_MS_MAX: Final = 20
 """After its deadline a batch may still wait together with later ones."""
 TOGETHER_SIZE_BYTES_MAX: Final = 256 * KIB
@@ -68,7 +72,7 @@ class AppendBatcher:
     def add(self, partition: Partition, batch: IncomingBatch) -> None:
         """Have a validated batch appended and settled with the others of this round."""
         if not self.waiting:
-            self._turn_end.add_first(self._append_all)
+            self._turn_end.add_first(self._append_round)
         self.waiting.setdefault(partition, []).append(batch)
 
     def append_now(self, partition: Partition, last: IncomingBatch) -> None:
@@ -77,8 +81,13 @@ class AppendBatcher:
         batches.append(last)
         self._append({partition: batches})
 
-    def _append_all(self) -> None:
-        waiting, self.waiting = self.waiting, {}
+    def _append_round(self) -> None:
+        if len(self.waiting) <= PARTITIONS_PER_ROUND:
+            waiting, self.waiting = self.waiting, {}
+        else:
+            oldest = list(islice(self.waiting, PARTITIONS_PER_ROUND))
+            waiting = {partition: self.waiting.pop(partition) for partition in oldest}
+            self._turn_end.add_first(self._append_round)
         self.targets.clear()
         self._append(waiting)
 

@@ -17,6 +17,7 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.record.batch import read_header
 from logcluster.record.builder import build_batch
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.clock import SimulatedClock
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
@@ -40,6 +41,7 @@ class Follower:
             follower_broker_epoch=12,
             broker_epoch=11,
             find_partition=lambda _topic_id, _index: self.partition,
+            turns=LoopBudget(),
             throttles=CopyThrottles(),
             scope=TaskScope("copies"),
             clock=self.clock,

@@ -36,6 +36,7 @@ from logcluster.model.caller import NOBODY
 from logcluster.model.errors import NotEnoughReplicas, OffsetNotAvailable, StorageFailure
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
+from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2
@@ -231,6 +232,7 @@ def feed_to(partition: Partition, stream: Stream) -> ReplicaFeed:
         follower_broker_epoch=12,
         broker_epoch=11,
         find_partition=lambda _topic_id, _index: partition,
+        turns=LoopBudget(),
         throttles=CopyThrottles(),
         scope=TaskScope("copies"),
         clock=SystemClock(),
