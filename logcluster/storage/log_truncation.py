@@ -7,14 +7,17 @@ trimmed, and its owner must not close or delete it while the thread works.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import CorruptLog, LogClusterError
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
+from logcluster.record.control import ControlRecord
+from logcluster.record.header import BatchHeader
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.compaction import LogCompaction
 from logcluster.storage.exhaustion import is_exhausted
@@ -22,6 +25,7 @@ from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_files import LogFiles
 from logcluster.storage.log_health import LogHealth, storage_failure
 from logcluster.storage.log_history import LogHistory
+from logcluster.storage.log_read import iterate_batches
 from logcluster.storage.producer_snapshots import ProducerSnapshots
 from logcluster.storage.segment import Segment
 from logcluster.storage.segment_set import segment_for
@@ -38,6 +42,9 @@ class Truncation:
         offset: the requested log end, and after `locate` the actual one.
         is_restart: whether everything is dropped, so that the log starts at `offset` too.
         producers: for a restart, the snapshot of the producer state below `offset`, if there is any.
+        read_producers: called by `locate`, unless it is a restart. It returns the producer state of what remains, or
+            None if the present state stays valid.
+        kept_producers: what `read_producers` returned.
         last: what is left of the last remaining segment, or the new segment of a restart.
         error: why the truncation is not durable. Unless the log has failed, it is unchanged.
         interruption: why the last attempt stopped, perhaps halfway. Another group may run the truncation again;
@@ -56,6 +63,8 @@ class Truncation:
     health: LogHealth
     snapshots: ProducerSnapshots
     compaction: LogCompaction
+    read_producers: Callable[[Truncation], ProducerStates | None] = lambda _: None
+    kept_producers: ProducerStates | None = None
     last: Segment | None = None
     error: LogClusterError | None = None
     interruption: OSError | None = None
@@ -67,8 +76,20 @@ class Truncation:
         return 0 if self.is_restart else self.offset
 
     def locate(self) -> None:
-        """Find the cut, without changing anything; on any thread."""
+        """Find the cut and read the producer state below it, without changing anything; on any thread."""
         self._attempt(self._locate)
+
+    def kept_batches_from(self, offset: int) -> Iterator[tuple[BatchHeader, ControlRecord | None]]:
+        """The headers and markers from `offset` to the cut; for `read_producers`."""
+        assert self.last is not None
+        earlier = [segment for segment in self.files.segments.segments if segment.base_offset < self.last.base_offset]
+        try:
+            yield from iterate_batches([*earlier, self.last], offset, epochs=self.history.known_epochs)
+        except OSError as error:
+            if is_exhausted(error):
+                raise
+            path = error.filename or self.directory
+            raise CorruptLog(f"cannot read {path}: {error.strerror}", path=self.directory) from error
 
     def write(self) -> None:
         """Change the files durably; on any thread."""
@@ -102,8 +123,12 @@ class Truncation:
             self.error = error
 
     def _locate(self) -> None:
-        if self.is_restart or self.last is not None:
-            return
+        if not self.is_restart and self.last is None:
+            self._find_cut()
+        if not self.is_restart and self.kept_producers is None:
+            self.kept_producers = self.read_producers(self)
+
+    def _find_cut(self) -> None:
         segments, epochs = self.files.segments.segments, self.history.known_epochs
         segment = segments[segment_for(segments, self.offset)]
         left = segment.recount(segment.find_batch(self.offset, epochs), self.config, epochs)

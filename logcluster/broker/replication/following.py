@@ -198,7 +198,7 @@ class Following(Role[int]):
 
     def truncate_to(self, offset: int) -> None:
         """Begin to cut what the leader does not have. Raises `LogClusterError` if the log has failed."""
-        if (truncation := self.replica.log.begin_truncation(offset)) is not None:
+        if (truncation := self.replica.begin_truncation(offset)) is not None:
             self._stream.truncate(self, truncation, partial(self._complete_truncation, truncation))
 
     def restart_at(self, offset: int, producers: bytes = b"") -> None:

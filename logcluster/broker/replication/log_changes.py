@@ -29,7 +29,7 @@ from logcluster.storage.log_truncation import Truncation
 GROUP_MAX: Final = 128
 """Logs that wait for one another's syncs."""
 COMPLETIONS_PER_TURN: Final = 8
-"""The completion of a truncation may rebuild the producer state."""
+"""The completion of a truncation may load a snapshot of the producer state, or append batches."""
 RETRY_MS: Final = 100
 """Before a change continues that ran out of descriptors or memory."""
 

@@ -4,11 +4,17 @@ later batches.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import CorruptLog
 from logcluster.model.probes import probe
-from logcluster.record.header import TRANSACTIONAL_FLAG
+from logcluster.record.control import ControlRecord
+from logcluster.record.header import TRANSACTIONAL_FLAG, BatchHeader
 from logcluster.storage.log import PartitionLog
+from logcluster.storage.log_truncation import Truncation
+
+BatchesFrom = Callable[[int], Iterator[tuple[BatchHeader, ControlRecord | None]]]
 
 
 def load_producers(log: PartitionLog, producers: ProducerStates, *, now_ms: int) -> None:
@@ -22,9 +28,37 @@ def load_producers(log: PartitionLog, producers: ProducerStates, *, now_ms: int)
     producers.clear()
     # Batches below the log start may still be in the object store, so their producers count too.
     offset = log.files.segments.segments[0].base_offset if log.size_bytes else log.log_start_offset
-    known_offset = 0  # the snapshot speaks for everything below
     # ablation producer-state-at-recovery: return
     snapshot = log.latest_producer_snapshot()
+    _replay(producers, snapshot, log.transactions.batches_from, offset, log.log_end_offset, now_ms=now_ms)
+
+
+def read_kept_producers(truncation: Truncation, *, newest_offset: int, now_ms: int) -> ProducerStates | None:
+    """As `load_producers`, for what a truncation keeps; on its thread. None if it drops nothing that is remembered.
+
+    Args:
+        newest_offset: see `ProducerStates.newest_offset`.
+    """
+    end_offset = truncation.offset
+    # ablation producer-state-after-truncation: truncation.log_start_offset != end_offset
+    if newest_offset < end_offset and truncation.log_start_offset != end_offset:
+        return None
+    producers, snapshot = ProducerStates(), truncation.snapshots.latest(end_offset)
+    offset = truncation.files.segments.segments[0].base_offset
+    _replay(producers, snapshot, truncation.kept_batches_from, offset, end_offset, now_ms=now_ms)
+    return producers
+
+
+def _replay(
+    producers: ProducerStates,
+    snapshot: tuple[int, bytes] | None,
+    batches_from: BatchesFrom,
+    offset: int,
+    end_offset: int,
+    *,
+    now_ms: int,
+) -> None:
+    known_offset = 0  # the snapshot speaks for everything below
     if snapshot is not None:
         try:
             known_offset = producers.load_snapshot(snapshot[1], now_ms=now_ms)
@@ -32,10 +66,10 @@ def load_producers(log: PartitionLog, producers: ProducerStates, *, now_ms: int)
         except CorruptLog:
             probe("producer.state.snapshot_damaged")
             producers.clear()  # derived data: the log knows everything it said
-    if offset >= log.log_end_offset:
+    if offset >= end_offset:
         return
     probe("producer.state.replayed_from_log")
-    for header, marker in log.transactions.batches_from(offset):
+    for header, marker in batches_from(offset):
         if header.producer_id >= 0 and header.base_offset >= known_offset:
             producers.record(
                 header.producer_id,

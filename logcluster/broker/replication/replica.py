@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from logcluster.broker.replication.ports import RemoteReads
-from logcluster.broker.replication.producer_recovery import load_producers
+from logcluster.broker.replication.producer_recovery import read_kept_producers
 from logcluster.core.metadata.standby_topics import read_only_error
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
-from logcluster.model.errors import OffsetNotAvailable, Overloaded, StorageFailure, TopicBeingRestored
+from logcluster.model.errors import TopicBeingRestored
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
@@ -248,6 +249,15 @@ class Replica:
 
     # -- cutting -------------------------------------------------------------------------------------------------
 
+    def begin_truncation(self, offset: int) -> Truncation | None:
+        """As `PartitionLog.begin_truncation`. Its thread also reads the producer state, which can take seconds."""
+        truncation = self.log.begin_truncation(offset)
+        if truncation is not None:
+            truncation.read_producers = partial(
+                read_kept_producers, newest_offset=self.producers.newest_offset(), now_ms=self.clock.monotonic_ms()
+            )
+        return truncation
+
     def complete_truncation(self, truncation: Truncation) -> int:
         """Cut the log's state, and everything derived from it, as its files were cut; returns the new log end.
 
@@ -256,26 +266,18 @@ class Replica:
         if self.is_dirty:
             self._on_dirty()  # the flusher has passed the log over, and a refused truncation syncs nothing
         log_end_offset = self.log.complete_truncation(truncation)
-        self._after_truncation(log_end_offset)
+        self.high_watermark = min(max(self.high_watermark, self.log.log_start_offset), log_end_offset)
+        self.log.high_watermark = self.high_watermark
+        self.hidden_offset = max(min(self.hidden_offset, log_end_offset), self.remote.start_offset)
+        kept = ProducerStates() if truncation.is_restart else truncation.kept_producers
+        if kept is not None:
+            probe("producer.state.rebuilt_after_truncation")
+            failpoint("replication.follower.before_producers_rebuilt")
+            self.producers.adopt(kept)
         if truncation.producers:
             probe("producer.state.taken_from_leader")
             self.producers.load_snapshot(truncation.producers, now_ms=self.clock.monotonic_ms())
         return log_end_offset
-
-    def _after_truncation(self, log_end_offset: int) -> None:
-        self.high_watermark = min(max(self.high_watermark, self.log.log_start_offset), log_end_offset)
-        self.log.high_watermark = self.high_watermark
-        self.hidden_offset = max(min(self.hidden_offset, log_end_offset), self.remote.start_offset)
-        # ablation producer-state-after-truncation: self.log.log_start_offset == log_end_offset
-        if self.producers.must_rebuild_after_truncation(log_end_offset) or self.log.log_start_offset == log_end_offset:
-            probe("producer.state.rebuilt_after_truncation")
-            failpoint("replication.follower.before_producers_rebuilt")
-            try:
-                load_producers(self.log, self.producers, now_ms=self.clock.monotonic_ms())
-            except (Overloaded, OffsetNotAvailable) as error:
-                # Without its producers, the log would accept duplicates.
-                self.log.fail(failure := StorageFailure(error.message, hint=error.hint, path=self.log.directory))
-                raise failure from error
 
     # -- the end -------------------------------------------------------------------------------------------------
 

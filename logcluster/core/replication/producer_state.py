@@ -352,14 +352,12 @@ class ProducerStates:
         if len(producer_ids) > len(self._entries):
             self._entries = dict(self._entries)  # a dict does not shrink by itself
 
-    def must_rebuild_after_truncation(self, offset: int) -> bool:
-        """Whether anything remembered lies at or after `offset`.
+    def newest_offset(self) -> int:
+        """The last offset of the newest remembered batch or marker; -1 if there is none.
 
-        Then the state before it is lost (older batches left the window) and must be read from snapshot and log again.
+        A truncation that drops it must read the state from snapshot and log again: older batches have left the window.
         """
-        return self.transactions.last_marker_offset >= offset or any(
-            entry.last_offset >= offset for entry in self._entries.values()
-        )
+        return max([self.transactions.last_marker_offset, *(entry.last_offset for entry in self._entries.values())])
 
     def remembered_offsets(self) -> list[int]:
         """Base offsets of what compaction keeps: headers of all remembered batches, and each producer's last marker."""
@@ -390,6 +388,11 @@ class ProducerStates:
         """Forget everyone."""
         self._entries.clear()
         self.transactions = TransactionStates()
+
+    def adopt(self, other: ProducerStates) -> None:
+        """Replace everything by the state of `other`, which must not be used again."""
+        self._entries, self.transactions = other._entries, other.transactions
+        self.evicted_count += other.evicted_count
 
     # -- snapshot ------------------------------------------------------------------------------------------------
 

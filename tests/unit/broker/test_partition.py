@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
 from support.broker.partitions import (
@@ -20,9 +23,11 @@ from support.broker.partitions import (
 )
 
 from logcluster.broker.replication.commit_waiters import CommitWaiters
+from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.producer_recovery import load_producers
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import (
+    CorruptLog,
     CorruptMessage,
     Disconnected,
     FencedLeaderEpoch,
@@ -35,6 +40,8 @@ from logcluster.model.errors import (
 )
 from logcluster.record.batch import iterate_headers
 from logcluster.sim.disk import SimulatedDisk
+from logcluster.storage import log_truncation
+from logcluster.storage.log_truncation import Truncation, TruncationGroup
 
 
 class FakeSubscription:
@@ -217,6 +224,46 @@ async def test_truncation_takes_producers_and_high_watermark_along() -> None:
     assert entry is not None
     assert [batch.first_sequence for batch in entry.batches] == [0, 1, 2, 3, 4], "older batches are back in the window"
     partition.check()
+
+
+def truncating(disk: SimulatedDisk, offset: int) -> tuple[Partition, Truncation, Callable[[], None]]:
+    """A follower with 60 batches of one producer in several segments, whose truncation has begun."""
+    partition, _ = make_partition(make_log(disk, segment_bytes=4096), flush_mode="async")
+    partition.lead(registration(), SETTINGS)
+    for sequence in range(60):
+        append(partition, b"x" * 100, producer=(9, 0, sequence))
+    stream, begun = FakeStream(), []
+    stream.truncate = lambda _following, *rest: begun.extend(rest)
+    partition.follow(registration(2, leader_epoch=1, partition_epoch=1), stream)
+    partition.role.truncate_to(offset)
+    return partition, *begun
+
+
+@pytest.mark.parametrize("offset", [1, 23, 24, 25, 40, 59])
+async def test_the_completion_of_a_truncation_reads_no_file(offset: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = SimulatedDisk()
+    partition, truncation, complete = truncating(disk, offset)
+    TruncationGroup([truncation]).run()
+    assert partition.producers.get(9).last_offset == 59, "the state changes only with the log end"
+    monkeypatch.setattr(SimulatedDisk, "open", lambda *_, **__: pytest.fail("a file was opened on the event loop"))
+    complete()
+    sequences = [batch.first_sequence for batch in partition.producers.get(9).batches]
+    assert sequences == list(range(offset))[-5:]
+
+
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.EIO])
+async def test_a_log_is_not_cut_before_its_producers_are_read(code: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    partition, truncation, complete = truncating(SimulatedDisk(), 40)
+    with monkeypatch.context() as patch:
+        patch.setattr(log_truncation, "iterate_batches", Mock(side_effect=OSError(code, "failed")))
+        TruncationGroup([truncation]).run()
+    assert not truncation.is_durable
+    if code == errno.EIO:
+        assert isinstance(partition.log.failure, CorruptLog), "only this replica is lost, not its directory"
+    else:
+        TruncationGroup([truncation]).run()
+        complete()
+        assert partition.producers.get(9).last_offset == 39
 
 
 async def test_producer_state_is_rebuilt_from_snapshot_and_log() -> None:

@@ -174,11 +174,11 @@ def test_a_damaged_snapshot_is_noticed_and_changes_nothing(position: int) -> Non
     assert len(states) == 1
 
 
-def test_truncation_asks_for_a_rebuild_only_when_something_is_cut() -> None:
+def test_the_newest_offset_is_the_end_of_the_last_batch() -> None:
     states = ProducerStates()
+    assert states.newest_offset() == -1
     put(states, 0, offset=10, count=5)
-    assert not states.must_rebuild_after_truncation(15)
-    assert states.must_rebuild_after_truncation(14)
+    assert states.newest_offset() == 14
 
 
 @pytest.mark.parametrize("state", ["plain", "transactional", "reloaded"])

@@ -94,15 +94,14 @@ def test_a_snapshot_keeps_transactions() -> None:
     assert loaded.transactions.last_stable_offset(12) == states.transactions.last_stable_offset(12) == 10
     entry = loaded.get(2)
     assert entry is not None and (entry.coordinator_epoch, entry.producer_epoch) == (8, 1)
-    assert loaded.must_rebuild_after_truncation(12)
+    assert loaded.newest_offset() >= 12
 
 
-@pytest.mark.parametrize("offset", [12, 13])
-def test_a_cut_off_marker_asks_for_a_rebuild(offset: int) -> None:
+def test_a_marker_counts_for_the_newest_offset() -> None:
     states = ProducerStates()
     transactional(states, 1, 0, 10)
     marked(states, 1, 1, 12)
-    assert states.must_rebuild_after_truncation(offset) == (offset == 12)
+    assert states.newest_offset() == 12
 
 
 def test_snapshots_without_transactions_stay_as_older_programs_know_them() -> None:
