@@ -13,7 +13,7 @@ from __future__ import annotations
 import json
 import re
 import zlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
@@ -137,6 +137,23 @@ def write_checked(
     write_whole(filesystem, directory, name, encode_checked(content), with_name=with_name, writer=writer)
 
 
+def write_checked_files(
+    filesystem: Filesystem,
+    directory: str,
+    contents: Mapping[str, Mapping[str, Any]],
+    *,
+    before_sync_dir: Callable[[], None] = lambda: None,
+) -> None:
+    """Replace small files by name, each atomically, and make them durable with one sync of the directory.
+
+    Unlike `write_checked`, it can run out of descriptors after a file is replaced. The caller must then repeat it.
+    """
+    for name, content in contents.items():
+        write_checked(filesystem, directory, name, content, with_name=False)
+    before_sync_dir()
+    filesystem.sync_dir(directory)
+
+
 def read_checked(filesystem: Filesystem, directory: str, name: str) -> dict[str, Any] | None:
     """Read a small file; None when it does not exist.
 
@@ -228,17 +245,16 @@ class PartitionCheckpoint(NamedTuple):
     log_start_offset: int = 0
 
 
+def checkpoint_content(checkpoints: Mapping[str, PartitionCheckpoint]) -> dict[str, Any]:
+    """The content of `CHECKPOINT_FILE`."""
+    return {"partitions": {name: list(checkpoint) for name, checkpoint in checkpoints.items()}}
+
+
 def write_partition_checkpoints(
-    filesystem: Filesystem,
-    directory: str,
-    checkpoints: Mapping[str, PartitionCheckpoint],
-    *,
-    writer: str = "",
-    with_name: bool = True,
+    filesystem: Filesystem, directory: str, checkpoints: Mapping[str, PartitionCheckpoint], *, writer: str = ""
 ) -> None:
     """Replace the checkpoints of all logs of a directory, keyed by the name of the partition's directory."""
-    content = {name: list(checkpoint) for name, checkpoint in checkpoints.items()}
-    write_checked(filesystem, directory, CHECKPOINT_FILE, {"partitions": content}, writer=writer, with_name=with_name)
+    write_checked(filesystem, directory, CHECKPOINT_FILE, checkpoint_content(checkpoints), writer=writer)
 
 
 def read_partition_checkpoints(filesystem: Filesystem, directory: str) -> dict[str, PartitionCheckpoint] | None:

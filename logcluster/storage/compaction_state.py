@@ -13,7 +13,7 @@ from logcluster.core.compaction.plan import NOTHING_PASSED, CompactionState, Pas
 from logcluster.model.errors import CorruptLog
 from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
-from logcluster.storage.checkpoints import TEMPORARY_SUFFIX, encode_checked, read_checked, write_checked
+from logcluster.storage.checkpoints import TEMPORARY_SUFFIX, encode_checked, read_checked, write_checked_files
 from logcluster.storage.filesystem import Filesystem, join
 from logcluster.storage.log_history import LogHistory
 
@@ -80,8 +80,7 @@ class CompactionMemory:
         if state.clean_offset > offset:
             probe("storage.compaction.state_lowered")
             state = state.truncated(offset)
-            write_checked(self._filesystem, self._directory, COMPACTION_FILE, self._content(state), with_name=False)
-            self._filesystem.sync_dir(self._directory)  # a truncation can repeat this, unlike `write_whole`
+            write_checked_files(self._filesystem, self._directory, {COMPACTION_FILE: self._content(state)})
             self._state = state
 
     @property

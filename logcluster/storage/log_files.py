@@ -25,6 +25,7 @@ from logcluster.storage.checkpoints import (
     PARTITION_METADATA_FILE,
     TEMPORARY_SUFFIX,
     write_checked,
+    write_checked_files,
 )
 from logcluster.storage.disk_space import DiskSpace
 from logcluster.storage.filesystem import File, Filesystem, join
@@ -363,10 +364,12 @@ class LogFiles:
         # ablation gaps-marker-truncated: self._mark_gaps_end(self._gaps_end_offset)
         self._mark_gaps_end(min(end_offset, self._gaps_end_offset))
         directory, log_directory = self._directories
-        for name, content in small_files.items():
-            write_checked(self._filesystem, directory, name, content, with_name=False)
-        failpoint("storage.log.truncate.before_sync_dir")
-        self._filesystem.sync_dir(directory)
+        write_checked_files(
+            self._filesystem,
+            directory,
+            small_files,
+            before_sync_dir=lambda: failpoint("storage.log.truncate.before_sync_dir"),
+        )
         if is_restart or self.has_new_names:
             self._filesystem.sync_dir(log_directory)
 
@@ -549,10 +552,7 @@ class LogFiles:
             segment.open_for_append().sync()
         for segment in (*self._unindexed, active):
             segment.write_index()
-        directory = self._directories[0]
-        for name, content in self._history.take_stale(with_epochs=True).items():
-            write_checked(self._filesystem, directory, name, content, with_name=False)
-        self._filesystem.sync_dir(directory)
+        write_checked_files(self._filesystem, self._directories[0], self._history.take_stale(with_epochs=True))
 
     def _is_told_by_batches(self, log_end_offset: int) -> bool:
         """Whether a restart finds the history in the batches, and no older file that contradicts them."""

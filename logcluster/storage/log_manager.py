@@ -46,15 +46,18 @@ from logcluster.storage.append_times_file import (
 from logcluster.storage.ballast import keep_ballast, make_room
 from logcluster.storage.checkpoint_write import CheckpointWrite
 from logcluster.storage.checkpoints import (
+    CHECKPOINT_FILE,
     CLEAN_SHUTDOWN_FILE,
     QUARANTINE_FILE,
     TEMPORARY_SUFFIX,
     LogDirectoryIdentity,
     PartitionCheckpoint,
     PartitionMetadata,
+    checkpoint_content,
     mark_torn,
     read_checked,
     write_checked,
+    write_checked_files,
     write_partition_checkpoints,
     write_whole,
 )
@@ -708,8 +711,7 @@ class LogManager:
         probe("storage.truncate.below_checkpoint")
         try:
             failpoint("storage.log_manager.lower_checkpoint.before_write")
-            write_partition_checkpoints(self._filesystem, self.directory, checkpoints, with_name=False)
-            self._filesystem.sync_dir(self.directory)  # a truncation can repeat this, unlike `write_whole`
+            write_checked_files(self._filesystem, self.directory, {CHECKPOINT_FILE: checkpoint_content(checkpoints)})
         except OSError as error:
             if is_disk_full(error):
                 raise DiskFull(f"the disk of {self.directory} is full", path=self.directory) from error
