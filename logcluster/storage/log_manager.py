@@ -369,7 +369,7 @@ class LogManager:
 
     def logs(self) -> Iterator[PartitionLog]:
         """All usable logs, in the order of their directories' names, then of creation."""
-        for key, log in list(self._logs.items()):
+        for key, log in self._logs.copy().items():  # a list of thousands of pairs would start the collector
             if key not in self.quarantined:
                 yield log
 
