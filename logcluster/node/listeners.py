@@ -83,11 +83,18 @@ async def _bind(start: Callable[[str, int], Awaitable[object]], host: str, port:
         ) from error
 
 
+def _boundary(context: NodeContext) -> Boundary:
+    boundary = Boundary(turns=context.turns, shares=context.quotas)
+    boundary.set_request_bytes_max(context.request_budget.size_bytes_max)
+    context.settings.watch(lambda current: current.listeners.request_bytes_max, boundary.set_request_bytes_max)
+    return boundary
+
+
 def _lane_server(context: NodeContext, metrics: NodeMetrics) -> LaneServer:
     config, security = context.config, context.security
     lane = LaneServer(
         clock=context.clock,
-        boundary=Boundary(turns=context.turns, shares=context.quotas),
+        boundary=_boundary(context),
         connected=context.quotas.connected,
         guard=guard(context.access),
         ssl=security.tls.server_context if security.tls else None,
@@ -123,7 +130,7 @@ def _grpc_server(context: NodeContext, metrics: NodeMetrics) -> GrpcServer:
             *((MeasuringInterceptor(measures),) if metrics.is_measuring else ()),
             GrpcAdmission(context.quotas.connected, clock=context.clock),
         ),
-        boundary=Boundary(turns=context.turns, shares=context.quotas),
+        boundary=_boundary(context),
         credentials=security.tls.grpc_credentials() if security.tls else None,
         reflected_services=PUBLIC_SERVICES,
         connections_max=context.open_files.grpc_max,

@@ -43,7 +43,8 @@ Status = tuple[grpc.StatusCode, str, Any]
 """How a call is aborted: code, message and trailing metadata."""
 FREE_OF_SHARES: Final = ("/logcluster.internal.", "/grpc.")
 """How methods begin that are never held back: a late answer to a node or a probe would cost more than it saves."""
-PARSED_BYTES_MAX: Final = 64 * limits.MIB
+PARSED_DIVISOR: Final = 4
+"""Parsed requests of tiny entries may take this part of the request budget again, on each port."""
 DIRECT_PARTS_MAX: Final = 3_000
 """As many as can be measured in one step. A request that is too small to be measured can have ten times as many."""
 CANCELLED_DETAILS: Final = "the handler was cancelled before it responded"
@@ -180,11 +181,15 @@ class Boundary:
         self.shares = shares
         self.deadline_ms_max = deadline_ms_max
         self._turns = turns or LoopBudget()
-        self.parsed = RequestBudget(PARSED_BYTES_MAX)
+        self.parsed = RequestBudget(limits.REQUEST_BYTES_DEFAULT // PARSED_DIVISOR)
         """For what requests of tiny entries grow to. In the node's budget, they would wait for their own bytes."""
         self.calls_running = 0
         self.calls_refused = 0
         self.incidents = 0
+
+    def set_request_bytes_max(self, size_bytes: int) -> None:
+        """Size the memory for parsed requests in proportion to the node's request budget."""
+        self.parsed.resize(size_bytes // PARSED_DIVISOR)
 
     def intercept(self, method: str, handler: Handler) -> Handler:
         behaviour = behaviour_of(handler)

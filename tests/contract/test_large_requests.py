@@ -12,6 +12,7 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError
 
 from logcluster.model.errors import InvalidRequest
+from logcluster.model.limits import MIB
 from logcluster.rpc.interceptors import DIRECT_PARTS_MAX, TooLargeForOneTurn, answered_directly_by
 from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
@@ -133,6 +134,21 @@ async def test_requests_of_tiny_entries_are_not_all_in_memory_at_once(
     carrier.counting.may_answer.set()
     assert [answer.throttle_ms for answer in await asyncio.gather(*calls)] == [400, 400, 400, 30_000]
     assert memory.size_bytes == 0
+
+
+async def test_a_request_larger_than_the_smallest_memory_for_parsing_runs_alone(
+    carrier: Carrier, stub: data_pb2_grpc.DataServiceStub
+) -> None:
+    boundary = carrier.servers[0].boundary
+    boundary.set_request_bytes_max(MIB)
+    carrier.counting.may_answer.clear()
+    calls = [asyncio.ensure_future(stub.Produce(many_records(40_000), timeout=60)) for _ in range(2)]
+    async with asyncio.timeout(60):
+        while not (boundary.parsed.waiting_count and carrier.counting.parsed_count):
+            await asyncio.sleep(0.001)
+    assert boundary.parsed.size_bytes > boundary.parsed.size_bytes_max == MIB // 4
+    carrier.counting.may_answer.set()
+    assert [answer.throttle_ms for answer in await asyncio.gather(*calls)] == [40_000, 40_000]
 
 
 async def test_others_are_answered_while_a_request_is_parsed(

@@ -132,3 +132,8 @@ def test_the_node_class_names_no_feature():
 def test_importing_the_node_does_not_load_the_kafka_listener():
     program = "import sys, logcluster.node; print([name for name in sys.modules if 'api.kafka' in name])"
     assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout == "[]\n"
+
+
+async def test_the_memory_for_parsed_requests_follows_the_request_budget(tmp_path, ports):
+    async with Node(config_of(tmp_path, ports, "listeners.request_bytes_max=4000000")) as node:
+        assert node.listeners.lane.boundary.parsed.size_bytes_max == 1_000_000
