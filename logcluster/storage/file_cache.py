@@ -192,6 +192,10 @@ class CachedFile:
         inode.pin = self._cache.pin(file)
         return inode.pin is not None
 
+    def has_room(self) -> bool:
+        """Whether it has a descriptor, or can get one within the bound."""
+        return self._file is not None or self._cache.trim()
+
     def begin_sync(self) -> File:
         """Return the descriptor to sync. It stays open until `end_sync`."""
         inode = self._inode
@@ -228,12 +232,14 @@ class CachedFile:
 
 
 def sync_together(files: Sequence[File], sync: Callable[[Sequence[File]], SyncResults]) -> SyncResults:
-    """Call `sync` with the descriptors of the first files, as many as can be opened, and return its results."""
+    """Call `sync` with the descriptors of the first files, as many as the bound allows, and return its results."""
     descriptors: list[File] = []
     results: SyncResults = {}
     try:
         with suppress(OSError):  # the caller syncs the others one by one, and gets the error then
             for file in files:
+                if descriptors and isinstance(file, CachedFile) and not file.has_room():
+                    break
                 descriptors.append(file.begin_sync() if isinstance(file, CachedFile) else file)
         results = sync(descriptors)
     finally:
@@ -286,7 +292,7 @@ class FileCache:
         """Open a handle's file, within the bound."""
         # ablation open-segments-bounded: False
         if not inode.is_fixed:
-            self._trim()
+            self.trim()
         file = self._retrying(partial(self.system.open, inode.path, create=create))
         if not inode.is_fixed:
             with self._lock:
@@ -295,7 +301,7 @@ class FileCache:
 
     def check_room(self, path: str) -> None:
         """Refuse one more file with unsynced data if such files cannot be closed, and have used up the bound."""
-        if self._is_pin_denied and not self._trim():
+        if self._is_pin_denied and not self.trim():
             raise OSError(errno.EMFILE, "too many open files have unsynced data", path)
 
     def pin(self, file: File) -> Closable | None:
@@ -326,7 +332,7 @@ class FileCache:
 
     # -- descriptors ------------------------------------------------------------------------------------------------
 
-    def _trim(self) -> bool:
+    def trim(self) -> bool:
         """Make room for one more descriptor; returns whether there is."""
         for _ in range(2):  # one more than is needed, to return to the bound after a burst
             if len(self._open) < self.files_max or not self._release_idle():

@@ -199,3 +199,13 @@ def test_threads_never_reach_the_wrong_file(tmp_path):
         file.close()
     cache.close()
     assert (mappings_of(tmp_path), cache.open_count) == (0, 0)
+
+
+def test_a_batch_of_syncs_stays_within_the_bound(cache):
+    files = [written(cache, f"/d/{number}.log") for number in range(10)]
+
+    def sync(descriptors):
+        assert cache.open_count == cache.files_max
+        return dict.fromkeys(range(len(descriptors)))
+
+    assert list(sync_together(files, sync)) == [0, 1]
