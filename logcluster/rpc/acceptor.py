@@ -8,29 +8,21 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 import socket
 from collections.abc import Callable
 from typing import Any, Final
 
+from logcluster.rpc.accepted_sockets import ACCEPTED, SCARCE_BELOW, AcceptedSocket
 from logcluster.runtime.event_log import get_logger
 
 BACKLOG: Final = 16_384
 """Linux lowers it to `net.core.somaxconn`."""
 ACCEPTS_PER_TURN: Final = 64
 NO_FILES_PAUSE_S: Final = 1.0
-UNKNOWN_WHEN_SCARCE_MAX: Final = 16
-"""While descriptors are scarce, a port keeps this many connections that no limit counts yet, and closes the oldest."""
-_SCARCE_DIVISOR: Final = 16
+NO_ROOM_PAUSE_S: Final = 0.01
 _NOT_ON_THIS_MACHINE: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 log = get_logger("rpc")
-
-
-def is_scarce(accepted: socket.socket) -> bool:
-    """Whether the process is about to run out of descriptors. A new one has the lowest free number."""
-    limit = os.sysconf("SC_OPEN_MAX")
-    return 0 < limit - limit // _SCARCE_DIVISOR <= accepted.fileno()
 
 
 class Acceptor:
@@ -38,12 +30,16 @@ class Acceptor:
 
     Args:
         take: becomes the owner of each new socket, which does not block.
+        descriptors_each: how many descriptors a connection needs. Without room for them, it waits in the backlog.
     """
 
-    def __init__(self, take: Callable[[socket.socket], None], *, per_turn: int = ACCEPTS_PER_TURN) -> None:
+    def __init__(
+        self, take: Callable[[AcceptedSocket], None], *, per_turn: int = ACCEPTS_PER_TURN, descriptors_each: int = 1
+    ) -> None:
         self.port = 0
         self._take = take
         self._per_turn = per_turn
+        self._descriptors_each = descriptors_each
         self._sockets: list[socket.socket] = []
 
     async def open(self, host: str, port: int) -> int:
@@ -80,23 +76,29 @@ class Acceptor:
         if listening in self._sockets:
             asyncio.get_running_loop().add_reader(listening, self._accept, listening)
 
+    def _pause(self, listening: socket.socket, pause_s: float) -> None:
+        """The port stays readable, so trying again at once would be all that the loop does."""
+        loop = asyncio.get_running_loop()
+        loop.remove_reader(listening)
+        loop.call_later(pause_s, self._resume, listening)
+
     def _accept(self, listening: socket.socket) -> None:
+        if ACCEPTED.free_count < SCARCE_BELOW:
+            ACCEPTED.displace_unknown()
+        if ACCEPTED.free_count < self._descriptors_each:
+            self._pause(listening, NO_ROOM_PAUSE_S)
+            return
         for _ in range(self._per_turn):
             try:
                 accepted, _peer = listening.accept()
             except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:
-                # The port stays readable, so trying again at once would be all that the loop does.
                 log.warning("accept_failed", error=str(error))
-                loop = asyncio.get_running_loop()
-                loop.remove_reader(listening)
-                loop.call_later(NO_FILES_PAUSE_S, self._resume, listening)
+                self._pause(listening, NO_FILES_PAUSE_S)
                 return
-            accepted.setblocking(False)
-            is_last = is_scarce(accepted)  # those that a full port refuses are closed only some turns later
-            self._take(accepted)
-            if is_last:
+            self._take(AcceptedSocket(accepted, port=self.port, descriptors=self._descriptors_each))
+            if ACCEPTED.free_count < SCARCE_BELOW:  # refused and displaced ones are closed only some turns later
                 return
 
 

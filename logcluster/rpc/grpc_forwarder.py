@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final, Protocol, SupportsIndex, cast
 
-from logcluster.model.limits import UNAUTHENTICATED_REQUEST_BYTES_MAX
+from logcluster.model.limits import RELAYED_DESCRIPTORS, UNAUTHENTICATED_REQUEST_BYTES_MAX
 from logcluster.rpc.first_bytes import FirstBytes
 from logcluster.rpc.grpc_backlog import GrpcBacklog
 from logcluster.rpc.lane.network import abort_later
@@ -168,7 +168,7 @@ class GrpcForwarder:
         self._links, self._slots = links, slots
         self._budget, self._backlog = budget, backlog
         self._clock = clock
-        self._first_bytes = FirstBytes(self._forward)
+        self._first_bytes = FirstBytes(self._forward, descriptors_each=RELAYED_DESCRIPTORS)
         self._scope = TaskScope("grpc-forwarder")
         self._port = 0
 

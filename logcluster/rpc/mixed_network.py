@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from logcluster.model.ids import Endpoint
+from logcluster.rpc.accepted_sockets import AcceptedSocket
 from logcluster.rpc.first_bytes import FirstBytes
 from logcluster.rpc.lane.network import (
     ConnectionType,
@@ -69,7 +70,7 @@ class MixedNetwork(TcpNetwork):
             return await super().listen(factory, host, port, ssl_context=None)
         handshakes = Handshakes(factory)
 
-        async def take(accepted: socket.socket, is_tls: bool) -> None:
+        async def take(accepted: AcceptedSocket, is_tls: bool) -> None:
             if not is_tls:
                 self._plain_callers.came(address_of(accepted), bound)
             handshakes.begin(accepted, ssl_context if is_tls else None)

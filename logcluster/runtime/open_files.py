@@ -15,6 +15,8 @@ from logcluster.model.limits import RELAYED_DESCRIPTORS
 from logcluster.runtime.event_log import get_logger
 
 RESERVED_MIN: Final = 1_024
+OWN_MIN: Final = 256
+"""For two RocksDB stores of 64 files each, 16 spares, listeners, small files and outgoing connections."""
 UNLIMITED: Final = 2**30
 
 log = get_logger("node")
@@ -39,6 +41,21 @@ class OpenFiles:
     grpc_max: int
     shared_max: int
     clients_wanted: int
+
+    @property
+    def own(self) -> int:
+        """The part of `reserved` that no accepted connection may take."""
+        return max(self.reserved // 4, min(self.reserved // 2, OWN_MIN))
+
+    @property
+    def reserved_connections(self) -> int:
+        """The rest of `reserved`: for other nodes, the HTTP port, and connections that are not admitted."""
+        return self.reserved - self.own
+
+    @property
+    def accepted_max(self) -> int:
+        """For all connections that the node accepts itself, in any state (`rpc.accepted_sockets`)."""
+        return self.shared_max + self.reserved_connections
 
     @property
     def wanted(self) -> int:

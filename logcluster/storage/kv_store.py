@@ -26,7 +26,7 @@ from logcluster.storage.posix_filesystem import PosixFilesystem
 from logcluster.storage.rocks_recovery import LOCK_FILE, SyncedMark, recover, reports_damage
 
 _WRITE_BUFFER_SIZE_BYTES: Final = 4 * MIB
-_OPEN_FILES_MAX: Final = 64
+OPEN_FILES_MAX: Final = 64
 _FILTER_BITS_PER_KEY: Final = 10
 _WRITE_BUFFER_FILTER_RATIO: Final = 0.02
 _SUSPECT_FILE: Final = "suspect"
@@ -246,7 +246,7 @@ def _options() -> rocksdict.Options:
     options.create_if_missing(True)
     options.set_write_buffer_size(_WRITE_BUFFER_SIZE_BYTES)
     options.set_max_write_buffer_number(2)
-    options.set_max_open_files(_OPEN_FILES_MAX)
+    options.set_max_open_files(OPEN_FILES_MAX)
     options.set_keep_log_file_num(2)
     options.set_max_background_jobs(2)
     options.set_wal_recovery_mode(rocksdict.DBRecoveryMode.tolerate_corrupted_tail_records())

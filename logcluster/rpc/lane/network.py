@@ -20,7 +20,8 @@ from typing import Any, Final, Protocol, TypeVar
 
 from logcluster.model import limits
 from logcluster.model.ids import Endpoint
-from logcluster.rpc.acceptor import UNKNOWN_WHEN_SCARCE_MAX, Acceptor, is_scarce
+from logcluster.rpc.accepted_sockets import AcceptedSocket
+from logcluster.rpc.acceptor import Acceptor
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.addresses import addresses_of, first_responsive
 from logcluster.rpc.writes import is_uvloop_tcp
@@ -158,18 +159,13 @@ class Handshakes:
     def __init__(self, factory: Callable[[], LaneProtocol]) -> None:
         self._factory = factory
         self._scope = TaskScope("handshakes")
-        self._pending: dict[asyncio.Task[None], socket.socket] = {}
-        """Those with TLS, oldest first. No connection limit counts them yet."""
 
-    def begin(self, accepted: socket.socket, ssl_context: ssl.SSLContext | None) -> None:
+    def begin(self, accepted: AcceptedSocket, ssl_context: ssl.SSLContext | None) -> None:
         """Take over a socket."""
         task = self._scope.spawn(self._attach(accepted, ssl_context), name="attach")
         if ssl_context is not None:
-            if len(self._pending) >= UNKNOWN_WHEN_SCARCE_MAX and is_scarce(accepted):
-                with contextlib.suppress(OSError):
-                    self._pending.pop(next(iter(self._pending))).shutdown(socket.SHUT_RDWR)  # the handshake then fails
-            self._pending[task] = accepted
-            task.add_done_callback(lambda _: self._pending.pop(task, None))
+            accepted.mark_unknown()
+            task.add_done_callback(lambda _: accepted.mark_known())
 
     async def _attach(self, accepted: socket.socket, ssl_context: ssl.SSLContext | None) -> None:
         with contextlib.suppress(OSError):  # no agreement on TLS, or the peer has left; the loop has closed the socket

@@ -10,6 +10,8 @@ from logcluster.config.dynamic import with_values
 from logcluster.core.rights.shared_connections import SharedConnections
 from logcluster.rpc.lane.connection_slots import ConnectionSlots
 from logcluster.runtime.open_files import divide_open_files, warn_of_shortage
+from logcluster.storage import kv_store
+from logcluster.storage.file_cache import SPARES
 
 CONFIG = load(None, ["cluster.id=c", "node.id=0", 'quorum.voters=["0@localhost:7071"]', "data.dir=/data"])
 ALL_PORTS = with_values(CONFIG, {f"listeners.{name}_port": 1 for name in ("kafka", "amqp", "mqtt", "sqs")})
@@ -74,3 +76,12 @@ def test_a_relayed_connection_counts_as_three_files() -> None:
     assert (grpc.clients, grpc.limit, shared.count) == (10, 10, 30)
     grpc.left(0)
     assert shared.count == 27
+
+
+@pytest.mark.parametrize("config", [CONFIG, ALL_PORTS, RELAYED])
+@pytest.mark.parametrize("limit", [1_024, 2_048, 8_192, 524_288])
+def test_connections_in_any_state_leave_room_for_both_stores(config: NodeConfig, limit: int) -> None:
+    files = divide_open_files(config, limit)
+    uncounted = 0 if config is RELAYED else files.grpc_max
+    left = limit - files.segments_max - files.accepted_max - uncounted
+    assert left >= 2 * kv_store.OPEN_FILES_MAX + SPARES + 100
