@@ -101,8 +101,8 @@ def _lane_server(context: NodeContext, metrics: NodeMetrics) -> LaneServer:
         name=f"{'broker' if config.is_broker else 'controller'} {config.node.id}",
         options=LaneOptions(
             connections_max=config.listeners.connections_max,
-            node_connections_max=min(NODE_CONNECTIONS_MAX, context.open_files.reserved // 4),
-            newcomers_max=min(NEWCOMERS_MAX, context.open_files.reserved // 4),
+            node_connections_max=min(NODE_CONNECTIONS_MAX, context.open_files.reserved_connections // 3),
+            newcomers_max=min(NEWCOMERS_MAX, context.open_files.reserved_connections // 3),
             turn_end=context.turn_end,
         ),
         shared=context.shared_connections,
@@ -161,6 +161,6 @@ def _http_server(context: NodeContext, observer: NodeObserver, metrics: NodeMetr
         ),
         open_paths={*probes, "/metrics"} if config.security.open_metrics else probes,
         ssl=security.tls.http_context() if security.tls and config.tls.http else None,
-        connections_max=context.open_files.reserved // 8,
+        connections_max=context.open_files.reserved_connections // 6,
         network=security.network,
     )

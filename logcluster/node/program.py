@@ -14,6 +14,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.node import Node
 from logcluster.node.memory import following_pools
 from logcluster.observability import logs
+from logcluster.rpc.accepted_sockets import ACCEPTED
 from logcluster.runtime import failpoints, process
 from logcluster.runtime.clock import SystemClock, block_ms
 from logcluster.runtime.memory_limit import memory_limit_bytes
@@ -60,7 +61,9 @@ def run(config: NodeConfig, sources: Mapping[str, str] | None = None, watcher: W
     logs.configure(level=config.log.level, format_name=config.log.format, node_id=config.node.id)
     process.tune_memory()
     process.raise_open_files_limit()
-    warn_of_shortage(config, divide_open_files(config, open_file_limit()))
+    open_files = divide_open_files(config, open_file_limit())
+    warn_of_shortage(config, open_files)
+    ACCEPTED.count_max = open_files.accepted_max
     if not config.node.memory_bytes:
         config = with_values(config, {"node.memory_bytes": memory_limit_bytes() or 0})
         sources = {"node.memory_bytes": "default", **(sources or {})}
