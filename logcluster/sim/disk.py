@@ -357,9 +357,13 @@ class SimulatedDisk:
     def is_dir(self, path: str) -> bool:
         return isinstance(self._find(path), _DirectoryNode)
 
+    def names(self, path: str) -> list[str]:
+        """As `list`, for an observer, which needs none of the node's descriptors."""
+        return sorted(self._directory(path).volatile)
+
     def list(self, path: str) -> list[str]:
         self._need_descriptor(path)
-        return sorted(self._directory(path).volatile)
+        return self.names(path)
 
     def make_dir(self, path: str) -> None:
         self.check_fault("make_dir", path)

@@ -33,7 +33,7 @@ from logcluster.sim.backup.records import TopicRecords
 from logcluster.sim.backup.sqs import SqsMessages
 from logcluster.sim.backup.workload import BackupWorkload
 from logcluster.sim.event_loop import SimulationDeadlock, SimulationError, SimulationTimeUp
-from logcluster.sim.faults import file_damage, old_copies
+from logcluster.sim.faults import exhaustion, file_damage, old_copies
 from logcluster.sim.faults.allowed_damage import AllowedDamage
 from logcluster.sim.faults.cluster_view import ClusterView
 from logcluster.sim.faults.injector import Injector
@@ -120,6 +120,7 @@ Part = Literal[
     "standby",
     "old_copies",
     "damaged_files",
+    "exhaustion",
     "backup",
     "messaging",
 ]
@@ -150,6 +151,7 @@ class RunOptions:
         tiering: topics are tiered, and the object store has faults of its own.
         old_copies: nodes return with old copies of their disks, in addition to the faults that the seed draws.
         damaged_files: likewise, nodes restart with one damaged file of any kind.
+        exhaustion: likewise, disks stay full and nodes run out of open files.
         backup: take a backup during the faults, and restore it. It implies `routing`, `mqtt` and `sqs`.
         messaging: clients of MessagingService send, subscribe, work and transact through random brokers.
     """
@@ -173,6 +175,7 @@ class RunOptions:
     tiering: bool = False
     old_copies: bool = False
     damaged_files: bool = False
+    exhaustion: bool = False
     backup: bool = False
     messaging: bool = False
 
@@ -254,13 +257,7 @@ def _run_cluster(options: RunOptions) -> RunResult:
     if _needs(options, "moves"):
         options = replace(options, brokers=max(options.brokers, MOVES_BROKERS_MIN))
     world_options = _draw_world(options)
-    plan = options.plan
-    if plan is None:
-        plan = _draw_plan(options)
-        if _needs(options, "old_copies"):
-            plan = old_copies.with_old_copies(plan, random.Random(f"{options.seed}/old-copies"))
-        if options.damaged_files:
-            plan = file_damage.with_damaged_files(plan, random.Random(f"{options.seed}/damaged-files"))
+    plan = options.plan or _with_requested_faults(_draw_plan(options), options)
     kafka = _draw_kafka(options)
     world = World(options.seed, replace(world_options, serves_kafka=kafka is not None))
     workload_options = replace(_draw_workload(options, world), kafka=kafka, moves=_needs(options, "moves"))
@@ -277,6 +274,7 @@ def _run_cluster(options: RunOptions) -> RunResult:
     invariants = Invariants(world, on_finding=lambda finding: stop_at(world, parts.findings, finding))
     routing = RoutingWorkload(world, workload.ledger, plan) if _needs(options, "routing") else None
     parts = _Parts(world, plan, workload, recorder, injector, invariants, routing, mqtt, sqs, messaging)
+    invariants.exhaustion.is_on = options.exhaustion
     world.observers.append(invariants)
     if _needs(options, "tiering"):
         parts.tiering = TieringWorkload(world, workload, invariants.context, plan)
@@ -436,6 +434,17 @@ def _draw_plan(options: RunOptions, stream: str = "plan") -> Plan:
     if profile is not None and options.mode == "promised":
         return draw_profile_plan(profile, rng, brokers=options.brokers, duration_ms=options.duration_ms)
     return draw_plan(rng, brokers=options.brokers, duration_ms=options.duration_ms, mode=options.mode)
+
+
+def _with_requested_faults(plan: Plan, options: RunOptions) -> Plan:
+    """Each option has its own random stream, so it leaves the seed's other faults as they are."""
+    if _needs(options, "old_copies"):
+        plan = old_copies.with_old_copies(plan, random.Random(f"{options.seed}/old-copies"))
+    if options.damaged_files:
+        plan = file_damage.with_damaged_files(plan, random.Random(f"{options.seed}/damaged-files"))
+    if options.exhaustion:
+        plan = exhaustion.with_exhaustion(plan, random.Random(f"{options.seed}/exhaustion"))
+    return plan
 
 
 def drive(world: World, phases: Callable[[], Coroutine[Any, Any, None]], findings: list[Finding]) -> bool:

@@ -94,6 +94,9 @@ OldCopiesOption = Annotated[
 DamagedFilesOption = Annotated[
     bool | None, typer.Option("--damaged-files", help="Also restart nodes with one damaged file of any kind.")
 ]
+ExhaustionOption = Annotated[
+    bool | None, typer.Option("--exhaustion", help="Also keep disks full, and let nodes run out of open files.")
+]
 RoutingOption = Annotated[
     bool | None, typer.Option("--routing", help="Publish and consume through exchanges and named queues.")
 ]
@@ -193,6 +196,7 @@ def run(  # noqa: PLR0913  (one per option)
     racks: RacksOption = None,
     old_copies: OldCopiesOption = None,
     damaged_files: DamagedFilesOption = None,
+    exhaustion: ExhaustionOption = None,
     routing: RoutingOption = None,
     mqtt: MqttOption = None,
     sqs: SqsOption = None,
@@ -225,6 +229,7 @@ def run(  # noqa: PLR0913  (one per option)
         racks=racks,
         old_copies=old_copies,
         damaged_files=damaged_files,
+        exhaustion=exhaustion,
         routing=routing,
         mqtt=mqtt,
         sqs=sqs,
@@ -259,7 +264,8 @@ def _options(**given: object) -> dict[str, Any]:
     """Options of a run that were given; the others keep the defaults of `RunOptions`."""
     if given.get("standby"):
         names = ("moves", "racks", "routing", "mqtt", "sqs", "tiering", "backup", "messaging")
-        others = [f"--{name.replace('_', '-')}" for name in (*names, "old_copies", "damaged_files") if given.get(name)]
+        faults = ("old_copies", "damaged_files", "exhaustion")
+        others = [f"--{name.replace('_', '-')}" for name in (*names, *faults) if given.get(name)]
         if others or given.get("mode") == "beyond":
             conflict = others[0] if others else "--mode beyond"
             raise typer.BadParameter(f"--standby has its own workload and cannot be combined with {conflict}")

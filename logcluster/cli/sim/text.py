@@ -32,6 +32,7 @@ OPTION_NAMES: Final = {
     "racks": "--racks",
     "old_copies": "--old-copies",
     "damaged_files": "--damaged-files",
+    "exhaustion": "--exhaustion",
     "routing": "--routing",
     "mqtt": "--mqtt",
     "sqs": "--sqs",

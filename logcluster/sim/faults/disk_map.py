@@ -63,14 +63,14 @@ class DiskMap:
 
     def _walk(self, path: str) -> Iterator[str]:
         yield path
-        for name in self._disk.list(path):
+        for name in self._disk.names(path):
             below = f"{path}/{name}"
             if self._disk.is_dir(below):
                 yield from self._walk(below)
 
     def files(self) -> list[str]:
         """Paths of all files that are not empty."""
-        paths = (f"{path}/{name}" for path in self._walk("") for name in self._disk.list(path))
+        paths = (f"{path}/{name}" for path in self._walk("") for name in self._disk.names(path))
         return [path for path in paths if not self._disk.is_dir(path) and self._disk.content(path).strip(b"\0")]
 
     def partition_directories(self) -> list[str]:
@@ -80,7 +80,7 @@ class DiskMap:
             return []
         return [
             f"{directory}/{name}"
-            for name in self._disk.list(directory)
+            for name in self._disk.names(directory)
             if PartitionMetadata.from_directory_name(name) is not None
         ]
 
@@ -89,7 +89,7 @@ class DiskMap:
         return [
             f"{directory}/{name}"
             for directory in self.partition_directories()
-            for name in self._disk.list(directory)
+            for name in self._disk.names(directory)
             if name.endswith(LOG_SUFFIX)
         ]
 
@@ -148,6 +148,6 @@ class DiskMap:
         return [
             f"{directory}/{name}"
             for directory in self.partition_directories()
-            for name in self._disk.list(directory)
+            for name in self._disk.names(directory)
             if name.endswith(ending)
         ]

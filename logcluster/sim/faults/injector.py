@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.faults import disk_faults, file_damage, network_faults, old_copies, process_faults
+from logcluster.sim.faults import disk_faults, exhaustion, file_damage, network_faults, old_copies, process_faults
 from logcluster.sim.faults.active_fault import Action, ActiveFault, Skipped, Tools
 from logcluster.sim.faults.allowed_damage import AllowedDamage
 from logcluster.sim.faults.kinds import FaultKind
@@ -28,6 +28,7 @@ ACTIONS: Final[Mapping[FaultKind, Action]] = {
     **disk_faults.ACTIONS,
     **old_copies.ACTIONS,
     **file_damage.ACTIONS,
+    **exhaustion.ACTIONS,
 }
 
 

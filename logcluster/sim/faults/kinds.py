@@ -51,6 +51,7 @@ class FaultKind(StrEnum):
     SYNC_ERROR = "sync-error"
     STORE_ERROR = "store-error"
     DISK_FULL = "disk-full"
+    FILE_LIMIT = "file-limit"
     # damage
     BIT_FLIP = "bit-flip"
     TRUNCATE_FILE = "truncate-file"
@@ -271,6 +272,11 @@ KINDS: Final[Mapping[FaultKind, KindSpec]] = {
         _D,
         "limit free disk space on {targets} to {free_bytes} bytes for {duration_ms} ms",
         arguments={"free_bytes": ArgumentSpec(0, 0, 2**40)},
+    ),
+    FaultKind.FILE_LIMIT: KindSpec(
+        _D,
+        "lower the open file limit of {targets} to {percent} % of the files in use for {duration_ms} ms",
+        arguments={"percent": ArgumentSpec(100, 0, 100)},
     ),
     FaultKind.BIT_FLIP: KindSpec(
         _X,

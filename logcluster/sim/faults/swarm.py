@@ -29,7 +29,9 @@ FAULTS_PER_WINDOW_MAX: Final = 4
 DAMAGE_FAULTS_MAX: Final = 3
 SHARED_MACHINES_FROM: Final = 6
 """So many brokers, or more, run two on each machine, and what may strike all may strike a machine as a whole."""
-ON_REQUEST: Final = frozenset({FaultKind.OLD_COPY, FaultKind.JOURNAL_DAMAGE, FaultKind.FILE_DAMAGE})
+ON_REQUEST: Final = frozenset(
+    {FaultKind.OLD_COPY, FaultKind.JOURNAL_DAMAGE, FaultKind.FILE_DAMAGE, FaultKind.FILE_LIMIT}
+)
 """Kinds that a flag adds to a plan. One more kind in the swarm would change the plan of every known seed."""
 
 # Whom faults are aimed at, and how often (relative weights): roles more than random nodes.
@@ -144,6 +146,7 @@ RECIPES: Final[Mapping[FaultKind, Recipe]] = {
     FaultKind.SYNC_ERROR: Recipe(DAMAGE_AIMS, (50, 1_500), _repair),
     FaultKind.STORE_ERROR: Recipe(AIMS, (50, 1_500), lambda rng: {"writes": rng.choice((0, 0, 1, 5, 20))}, weight=2),
     FaultKind.DISK_FULL: Recipe(AIMS, (100, 2_000), lambda rng: {"free_bytes": rng.choice((0, 100, 5_000, 100_000))}),
+    FaultKind.FILE_LIMIT: Recipe({**AIMS, "all": 8}, (100, 2_000), lambda rng: {"percent": rng.choice((0, 50, 100))}),
     FaultKind.BIT_FLIP: Recipe(
         DAMAGE_AIMS,
         (0, 0),

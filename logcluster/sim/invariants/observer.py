@@ -22,6 +22,7 @@ from logcluster.sim.invariants.deletions import Deletions
 from logcluster.sim.invariants.disk_space import DiskSpace
 from logcluster.sim.invariants.durability import REFETCHED, SET_ASIDE, Durability
 from logcluster.sim.invariants.election import Election
+from logcluster.sim.invariants.exhaustion import Exhaustion
 from logcluster.sim.invariants.history import CommitListener
 from logcluster.sim.invariants.loop_work import LoopWork
 from logcluster.sim.invariants.metadata import Metadata
@@ -65,6 +66,7 @@ class Invariants:
         self._coordinators = Coordinators(context)
         self._deletions = Deletions(context)
         self._disk_space = DiskSpace(context)
+        self.exhaustion = Exhaustion(context)
         self.loop_work = LoopWork(context)
         self.queues = Queues(context)
         self._watches = context.watches
@@ -181,12 +183,14 @@ class Invariants:
     def on_node_down(self, node: NodeView, *, power_loss: bool) -> None:
         """A process of a node has gone; its disk is about to forget what it may."""
         self._end_watch(node)
+        self.exhaustion.check_node(node)
         self._durability.on_node_down(node, power_loss=power_loss)
 
     def at_checkpoint(self) -> None:
         """Look at everything."""
         self._follow_disks()
         for watch in list(self._watches.values()):
+            self.exhaustion.check_node(watch.machine)
             self._storage.check_node(watch)
             self._coordinators.check_node(watch)
             self.queues.check_node(watch)

@@ -44,6 +44,9 @@ class NodeView(Protocol):
     def node(self) -> Node | None: ...
 
     @property
+    def last_failure(self) -> BaseException | None: ...
+
+    @property
     def disk(self) -> SimulatedDisk: ...
 
     @property

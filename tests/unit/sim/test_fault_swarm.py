@@ -6,6 +6,7 @@ from collections import Counter
 import pytest
 
 from logcluster.runtime.failpoints import FAILPOINTS
+from logcluster.sim.faults.exhaustion import with_exhaustion
 from logcluster.sim.faults.kinds import KINDS, FaultGroup, FaultKind
 from logcluster.sim.faults.old_copies import with_old_copies
 from logcluster.sim.faults.plan import Plan
@@ -47,6 +48,15 @@ def test_old_copies_are_added_to_the_faults_of_a_seed() -> None:
         faults = with_old_copies(plan, random.Random(seed)).faults
         assert [fault for fault in faults if fault in plan.faults] == list(plan.faults)
         assert any(fault.kind is FaultKind.OLD_COPY for fault in faults)
+        assert all(fault.end_ms <= plan.duration_ms for fault in faults)
+
+
+def test_exhaustion_is_added_to_the_faults_of_a_seed() -> None:
+    for seed, plan in enumerate(PLANS[:50]):
+        faults = with_exhaustion(plan, random.Random(seed)).faults
+        assert [fault for fault in faults if fault in plan.faults] == list(plan.faults)
+        assert any(fault.kind is FaultKind.DISK_FULL and fault.end_ms == plan.duration_ms for fault in faults)
+        assert sum(fault.kind is FaultKind.FILE_LIMIT for fault in faults) >= 3
         assert all(fault.end_ms <= plan.duration_ms for fault in faults)
 
 
