@@ -274,8 +274,7 @@ class QueuePartitionDriver:
         self._timer.cancel()
         self.budget.close()
         if not self._loaded.done():
-            self._loaded.set_exception(self._refusal())
-            self._loaded.exception()  # there may be nobody who waits
+            self._loaded.set_result(None)  # `require_core` then refuses
         self._refuse_early(self._refusal())
         if self._writer is not None:
             self._writer.end(error)
