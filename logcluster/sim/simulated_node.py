@@ -259,6 +259,7 @@ class SimulatedNode:
         for observer in self._world.observers:
             observer.on_node_down(self, power_loss=power_loss)
         self.disk.crash(power_loss=power_loss, rng=self._disk_rng)
+        self.disk.descriptors_max = None  # the limit ends with the process
         if power_loss:
             for name, store in self.stores.items():
                 # The quorum syncs every write. Where that safeguard is off, the worst case is to show it.

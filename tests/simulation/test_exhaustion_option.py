@@ -19,6 +19,10 @@ def test_a_seed_with_exhaustion_passes() -> None:
     assert result.probes["storage.file_cache.out_of_descriptors"]
 
 
+def test_a_queue_that_closes_while_loading_leaves_no_error_to_a_caller_that_gave_up() -> None:
+    assert run_seed(RunOptions(seed=111, exhaustion=True, moves=True, sqs=True)).findings == ()
+
+
 def test_a_node_that_stops_for_lack_of_files_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(exhaustion.HINTS, errno.EMFILE)
     fault = Fault(200, FaultKind.FILE_LIMIT, ("all",), {"percent": 0}, 2_000)

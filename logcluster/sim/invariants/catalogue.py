@@ -88,7 +88,7 @@ INVARIANTS: Final[Mapping[str, str]] = MappingProxyType(
         "queue-went-back": "a record that a queue has stored as finished stays finished and is not delivered again",
         "queue-key-order": "in a queue ordered by key, at most one record per key is held by a worker",
         "reserve-taken": "no user topic grows into the disk's reserve, and no internal topic into its last quarter",
-        "stopped-by-exhaustion": "a full disk or a lack of open files stops no node and no log directory",
+        "stopped-by-exhaustion": "a full disk or a lack of open files stops no running node and no log directory",
         "turn-too-long": "no turn of a broker's event loop does more than a bounded amount of work",
         "sync-on-event-loop": "a node with an open listener syncs no file, directory or store on its event loop",
         "core-check": "every component's internal consistency check passes",
