@@ -191,7 +191,7 @@ PROBES: Final[Mapping[str, str]] = {
     "controller.election.torn_log_waits": "an election waited because the active eligible replicas are unverified",
     "controller.election.logs_compared": "a leader was elected by comparing the reported logs",
     "controller.election.leader_disputed": "a leader was deposed because it lacks a follower's committed records",
-    "controller.election.disks_returned": "a partition got a leader when its replicas' former disks were back",
+    "controller.election.only_copy_returned": "a partition's only replica was elected when its disk was back",
     "controller.election.last_known_leader": (
         "no replica was in sync or eligible, and the last known leader was elected"
     ),

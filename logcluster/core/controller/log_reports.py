@@ -182,17 +182,13 @@ class LogReports:
         probe("controller.election.torn_log_waits")
         return None
 
-    def returned_log(self, partition: PartitionRegistration) -> int | None:
-        """For a partition whose complete replicas have all registered with other disks: its leader, once they are back.
+    def returned_only_copy(self, partition: PartitionRegistration) -> int | None:
+        """The partition's only replica, if it has its records again after its broker had registered with another disk.
 
-        A new disk gets no records while there is no leader. If every replica has some, the former disks have therefore
-        returned. Records that an operator has given up, by an unclean election or a rebuild, do not count.
+        That disk got none, for lack of a leader. With several replicas it may have, and any log may be outdated.
         """
-        logs = self._current_logs(partition, partition.replicas)
-        if len(logs) < len(partition.replicas) or partition.move is not None:
-            return None
-        best = best_copies(logs)[0]
-        return None if _lacks_committed(partition, logs[best], logs) else best
+        is_back = len(partition.replicas) == 1 and self._current_logs(partition, partition.replicas)
+        return partition.replicas[0] if is_back else None
 
     def best_known(self, partition: PartitionRegistration, candidates: Sequence[int]) -> Sequence[int]:
         """The candidates for an unclean election that lose least: those with the best reported log, or else all."""

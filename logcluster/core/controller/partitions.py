@@ -4,7 +4,7 @@ Every change of a partition goes through `change_partition`. The caller supplies
 decides the ELR, leader and epochs together, so that no code path can omit a rule.
 
 Election order: the current leader while it is in sync and active; the ISR in assignment order; if the ISR is
-empty, the ELR; if that is also empty, the last known leader, or the best log once replaced disks are back; then, only
+empty, the ELR; if that is also empty, the last known leader, or a sole replica whose log is back; then, only
 if the topic allows it, the best active replica that a move is not adding. An inactive replica is never elected
 (KAFKA-19522).
 
@@ -202,8 +202,8 @@ def elect(
             probe("controller.election.last_known_leader")
             # ablation eligible-replicas-first: with is_unclean=False
             return Election(last, (last,), is_unclean=not rules.is_synced)
-        if not last_known and (returned := live.logs.returned_log(before)) is not None and returned in active:
-            probe("controller.election.disks_returned")
+        if (returned := live.logs.returned_only_copy(before)) is not None and returned in active:
+            probe("controller.election.only_copy_returned")
             return Election(returned, (returned,), is_unclean=not rules.is_synced)
     # ablation unclean-election-off: True
     if rules.is_unclean_allowed or wish.allow_unclean:

@@ -132,11 +132,10 @@ class Metadata:
             image.brokers[member].is_active and ends.get(leader_id, 0) > ends.get(member, 0)
             for member in before.eligible_leader_replicas or before.last_known_leaders
         )
-        had_no_candidate = not (before.in_sync_replicas or before.eligible_leader_replicas or before.last_known_leaders)
-        are_disks_back = had_no_candidate and all(ends.get(member, 0) > 0 for member in before.replicas)
+        is_only_copy_back = before.leader_id is None and before.replicas == (leader_id,) and ends.get(leader_id, 0) > 0
         if (
             not has_just_joined
-            and not are_disks_back
+            and not is_only_copy_back
             and not may_continue
             and leader_id not in before.in_sync_replicas
             and leader_id not in before.eligible_leader_replicas

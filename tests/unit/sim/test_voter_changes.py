@@ -304,11 +304,33 @@ async def read_orders(client: Client) -> list[bytes]:
         return [record.value async for record in consumer]
 
 
-def test_a_partition_resumes_when_all_its_logs_are_back() -> None:
+def test_outdated_volumes_are_not_elected_although_every_replica_has_records() -> None:
+    async def send(client: Client, value: bytes) -> None:
+        async with client.producer() as producer:
+            await producer.send("orders", value)
+
+    def exchange_both(world: World, volumes: dict[int, DiskCopy]) -> dict[int, DiskCopy]:
+        for node_id in volumes:
+            down(world, node_id)
+        return {node_id: exchange_volume(world, node_id, volume) for node_id, volume in volumes.items()}
+
     async def main(world: World) -> None:
-        for node_id, volume in (await restart_brokers_on_empty_volumes(world)).items():
-            exchange_volume(world, node_id, volume)
-        assert await ask(world, read_orders) == [b"first", b"last"]
+        await world.start()
+        await write(world, "orders", [1, 2, 3])
+        outdated = {}
+        for node_id in (2, 3):
+            outdated[node_id] = exchange_volume(world, node_id)
+            await world.sleep_ms(10_000)
+        down(world, 1)
+        await ask(world, lambda client: send(client, b"last"))
+        complete = exchange_both(world, outdated)
+        world.nodes[1].start()
+        await world.sleep_ms(40_000)
+        assert ClusterView(world).image().topic_by_name("orders").partitions[0].leader_id is None
+        exchange_both(world, complete)
+        await world.sleep_ms(5_000)
+        await ask(world, lambda client: client.admin.elect_leaders([("orders", 0)], unclean=True))
+        assert await ask(world, read_orders) == [b"kept", b"last"]
 
     run(main, brokers=4, voters=1)
 
