@@ -10,9 +10,9 @@ from logcluster.sim.scenarios.scenario import Scenario
 from logcluster.sim.scenarios.stage import Stage, StageOptions
 from logcluster.sim.workload.expensive import EXPENSIVE_NAMES, ExpensiveRequests
 
-PARTITION_COUNT: Final = 400
+PARTITION_COUNT: Final = 660
 WORK_FACTOR: Final = 150
-"""So the roles of that many partitions take 3 s: as those of 60,000 on a real machine."""
+"""So the roles of that many partitions take 5 s, which outlasts any election: as those of 100,000 on a real machine."""
 
 
 async def _large_topic(stage: Stage) -> None:
