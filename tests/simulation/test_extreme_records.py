@@ -129,7 +129,7 @@ def test_workers_receive_records_and_their_dead_letters(shape):
                 while jobs := await queue.read(1, timeout_ms=3_000):
                     received.append(len(jobs[0].value or b""))
                     await jobs[0].reject(reason="test")
-            assert received == sizes
+            assert sorted(received) == sorted(sizes)  # a job that is delivered again can be overtaken
 
     play(script, brokers=1)
 
