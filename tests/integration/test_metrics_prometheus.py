@@ -76,7 +76,10 @@ async def ask(api: str, path: str, **parameters: str) -> Any:
     url = f"{api}/{path}?{urllib.parse.urlencode(parameters)}"
     try:
         body = await asyncio.to_thread(lambda: urllib.request.urlopen(url, timeout=5).read())
-    except urllib.error.URLError, OSError:
+    except urllib.error.HTTPError as error:  # Prometheus is still starting
+        error.close()
+        return {}
+    except OSError:
         return {}
     return json.loads(body)["data"]
 
