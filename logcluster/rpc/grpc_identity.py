@@ -1,7 +1,7 @@
 """Client authentication over gRPC: a session token that is obtained before the first call, renewed, and sent with each.
 
 A session can become invalid early, when the password changes or the broker restarts. A unary call is then retried with
-a new session. A stream cannot be retried, so it starts with a fresh session.
+a new session. A stream starts with a fresh session, and if that has ended too, its owner gets a retriable error.
 """
 
 from __future__ import annotations

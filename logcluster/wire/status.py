@@ -119,6 +119,8 @@ def status_from_error(error: LogClusterError) -> tuple[grpc.StatusCode, str, tup
 def error_from_rpc(error: grpc.aio.AioRpcError) -> LogClusterError:
     """Say what a failed call means. The result is `definite` only if the request certainly was not applied."""
     told = _error_from_details(error)
+    if isinstance(told, errors.AuthenticationFailed) and told.facts.get("session") == "ended":
+        return errors.BrokerNotAvailable(told.message)  # says nothing about the password; `GrpcSession` renews it
     if told is not None:
         return told
     code, details = error.code(), error.details() or error.code().name

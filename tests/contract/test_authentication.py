@@ -387,8 +387,9 @@ async def test_clients_of_other_makes_say_it_with_each_call(authorization, calle
     stub = cluster.stub(await cluster.serve())
     metadata = (("authorization", authorization),)
     if caller is None:
-        error = await refusal_of(stub.Unary(EchoRequest(), timeout=10, metadata=metadata))
-        assert isinstance(error, errors.AuthenticationFailed)
+        with pytest.raises(grpc.aio.AioRpcError) as refused:
+            await stub.Unary(EchoRequest(), timeout=10, metadata=metadata)
+        assert refused.value.code() is grpc.StatusCode.UNAUTHENTICATED
     else:
         for _ in range(3):
             await stub.Unary(EchoRequest(), timeout=10, metadata=metadata)

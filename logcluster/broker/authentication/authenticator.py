@@ -220,7 +220,9 @@ class Authenticator:
         """
         identity = self._sessions.identity_of(token)
         if identity is None or not self.is_current(identity):
-            raise errors.AuthenticationFailed("the session is no longer valid", hint="authenticate again")
+            raise errors.AuthenticationFailed(
+                "the session is no longer valid", hint="authenticate again", session="ended"
+            )
         return identity
 
     def is_current(self, identity: Identity) -> bool:

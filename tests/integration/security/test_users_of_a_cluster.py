@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 import pytest_asyncio
 
@@ -15,6 +16,8 @@ import logcluster
 from logcluster import sync
 from logcluster.broker.authentication.failed_attempts import FORGIVEN_PER_SECOND
 from logcluster.testing import Cluster
+from logcluster.wire.gen.logcluster.v1 import queues_pb2
+from logcluster.wire.status import error_from_rpc
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(300)]
 
@@ -94,7 +97,7 @@ async def test_a_service_outlasts_a_refused_password(cluster: Cluster, transport
         logins.clear()
         sent = producer.send_nowait(name, b"value")
         await asyncio.sleep(4)
-        assert not any(one.done() for one in (sent, *reads))
+        assert not [one.result() for one in (sent, *reads) if one.done()]
         assert len(logins) <= 3 * FORGIVEN_PER_SECOND * (logins[-1] - logins[0] + 2)
         password = "second"
         await sent
@@ -104,6 +107,21 @@ async def test_a_service_outlasts_a_refused_password(cluster: Cluster, transport
     await asyncio.sleep(1)
     with pytest.raises(logcluster.AuthenticationFailed):  # opening it again is a first connection
         await enter(client)
+
+
+async def test_a_stream_that_begins_with_an_ended_session_can_be_retried(cluster: Cluster) -> None:
+    async with cluster.client(user="alice", password=PASSWORD) as admin:
+        await admin.admin.create_user("streaming", "first", superuser=True)
+        await asyncio.sleep(1)  # every broker knows
+        async with cluster.client(transport="grpc", user="streaming", password="first") as client:
+            stub = client._open().connections.stubs(0).queues
+            with pytest.raises(grpc.aio.AioRpcError):  # an invalid request, but it begins the session
+                await stub.OpenQueueSession(queues_pb2.OpenQueueSessionRequest()).read()
+            await admin.admin.set_password("streaming", "second")
+            await asyncio.sleep(1)
+            with pytest.raises(grpc.aio.AioRpcError) as refused:
+                await stub.OpenQueueSession(queues_pb2.OpenQueueSessionRequest()).read()
+    assert error_from_rpc(refused.value).retriable
 
 
 @both_carriers
