@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import AsyncExitStack
 from functools import partial
 from random import Random
@@ -26,6 +25,7 @@ from logcluster.broker.requests.metadata import LogDirectory, MetadataRequests, 
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.messages import Voter
+from logcluster.devcluster.layout import free_ports
 from logcluster.model.errors import NotLeaderOrFollower
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.channels import ChannelPool
@@ -210,7 +210,8 @@ class ControlPlane:
         self.nodes: dict[int, ControlPlaneNode] = {}
 
     async def __aenter__(self) -> ControlPlane:
-        endpoints = {node_id: Endpoint("127.0.0.1", await _free_port()) for node_id in range(self.count)}
+        ports = free_ports(self.count, Random())
+        endpoints = {node_id: Endpoint("127.0.0.1", ports[node_id].lane) for node_id in range(self.count)}
         self.nodes = {node_id: ControlPlaneNode(node_id, endpoints, **self.controller_options) for node_id in endpoints}
         for node in self.nodes.values():
             await node.start()
@@ -246,11 +247,3 @@ class ControlPlane:
     def controller(self) -> ControlPlaneNode:
         (active,) = [node for node in self.running() if node.driver.is_active]
         return active
-
-
-async def _free_port() -> int:
-    server = await asyncio.start_server(lambda reader, writer: None, "127.0.0.1", 0)
-    port = server.sockets[0].getsockname()[1]
-    server.close()
-    await server.wait_closed()
-    return port
