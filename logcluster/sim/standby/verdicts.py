@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations
 
+from logcluster.core.metadata.expansions import COPIED_BOUNDARIES_KEY
 from logcluster.core.metadata.image import TopicImage
 from logcluster.core.metadata.topic_config import STANDBY_SOURCE_KEY
 from logcluster.sim.standby import book as names
@@ -125,4 +126,6 @@ def differences(standby: Site, source: Site) -> Iterator[str]:
 
 
 def _settings(topic: TopicImage) -> dict[str, str]:
-    return {key: value for key, value in sorted(topic.config.items()) if key != STANDBY_SOURCE_KEY}
+    """Without those that a follower sets on its copies."""
+    own = (STANDBY_SOURCE_KEY, COPIED_BOUNDARIES_KEY)
+    return {key: value for key, value in sorted(topic.config.items()) if key not in own}
