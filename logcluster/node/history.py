@@ -1,6 +1,6 @@
 """Binds a broker to the first metadata that it gets, so that it never joins another cluster with the same ID.
 
-Voters that are all started on empty volumes found such a cluster. See `ClusterRecord.history_id`.
+Voters that are all started on empty volumes bootstrap such a cluster. See `ClusterRecord.history_id`.
 """
 
 from __future__ import annotations

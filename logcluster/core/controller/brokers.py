@@ -95,8 +95,8 @@ class Brokers:
         if self._is_other_history(request.history_id):
             probe("controller.register.other_history")
             raise InconsistentClusterId(
-                f"the data of broker {request.broker_id} and the metadata of the active controller are from two "
-                "clusters that were founded separately with the same ID",
+                f"the data of broker {request.broker_id} belongs to another cluster with the same ID, "
+                "which was bootstrapped separately",
                 hint='see "A wrong volume was mounted" in docs/recovery.md',
                 is_same_id=True,
             )
@@ -183,7 +183,7 @@ class Brokers:
         Raises:
             StaleBrokerEpoch: another process has registered under its id, or nobody.
         """
-        if self._is_other_history(request.history_id):  # the same epochs occur in both
+        if self._is_other_history(request.history_id):  # broker epochs of two clusters can coincide
             raise StaleBrokerEpoch(f"broker {request.broker_id} is registered with another cluster")
         broker = check_broker_epoch(self._state, request.broker_id, request.broker_epoch)
         session = self._sessions.heard(

@@ -45,7 +45,7 @@ class RegisterBroker:
     demands_proof_of_nodes: bool = False
     """It lets only nodes do what is for nodes."""
     history_id: bytes | None = None
-    """That of the metadata under which the broker has run; None if it never has."""
+    """See `ClusterRecord`. None if the broker has never received metadata."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

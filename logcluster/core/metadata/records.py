@@ -25,7 +25,7 @@ class ClusterRecord:
 
     cluster_id: str
     history_id: bytes = b""
-    """Tells apart clusters that were founded with the same ID. Empty if it was founded below feature level 5."""
+    """Distinguishes clusters with the same ID. Empty if the cluster was bootstrapped below feature level 5."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

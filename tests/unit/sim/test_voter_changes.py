@@ -402,7 +402,7 @@ def test_a_broker_waits_for_its_own_cluster_while_the_voter_is_on_a_wrong_volume
                 world.nodes[1].start()
             await world.sleep_ms(25_000)
         assert list(world.nodes[0].node.loader.image.brokers) == [0]
-        assert any("founded separately" in line for line in log.lines)
+        assert any("bootstrapped separately" in line for line in log.lines)
         exchange_volume(world, 0, right)
         await until_whole(world)
         await assert_kept(world, "orders", "single")
