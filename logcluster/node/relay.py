@@ -42,6 +42,7 @@ class RelayComponent(Component):
 
     Attributes:
         relay: implements `Relay`.
+        rights: the permissions behind the catalog's links.
         pending_sizes: return the memory of the unconfirmed messages of other components' publishers.
     """
 
@@ -71,7 +72,7 @@ class RelayComponent(Component):
                 scope=TaskScope("consuming", on_fault=context.on_fault),
             )
         )
-        self._rights = RouteRights(context.access, catalog.view, catalog.creator_of)
+        self.rights = RouteRights(context.access, catalog)
         owners = FencedOwners(
             catalog, session_timeout_ms=context.config.broker.session_timeout_ms, clock=context.clock, scope=self._scope
         )
@@ -109,7 +110,7 @@ class RelayComponent(Component):
             producer_ids=context.producer_ids,
             pools=context.pools,
             make_letter=letter_of,
-            check_dead_letters=self._rights.check_dead_letters,
+            check_dead_letters=self.rights.check_dead_letters,
             clock=context.clock,
             entropy=context.entropy,
             turns=context.turns,
@@ -164,7 +165,7 @@ class RelayComponent(Component):
             sink.put("logcluster_relay_dropped_dead_letters_total", relay.dead_letters.dropped_counts[cause], cause)
 
     async def start(self) -> None:
-        self._context.loader.subscribe(self._rights)
+        self._context.loader.subscribe(self.rights)
         self._context.loader.subscribe(self.relay)
         self.consuming.start()
 

@@ -200,7 +200,7 @@ async def test_a_busy_consumer_gets_a_small_buffer_while_its_user_is_short_of_me
 
 
 @with_pools()
-async def test_the_queues_of_a_denied_reader_stop_receiving(scene):
+async def test_the_queues_of_a_denied_reader_keep_their_messages(scene):
     ann, bob = await scene.connect("ann"), await scene.connect("bob")
     for name in ("exclusive", "durable"):
         await ann.declare(name, **{name: True})
@@ -209,9 +209,7 @@ async def test_the_queues_of_a_denied_reader_stop_receiving(scene):
     async with scene.denied("amqp.amq.fanout", AclOperation.READ):
         assert await bob.is_stored("", 1, "amq.fanout") and await bob.is_stored("expiring")
         await scene.world.sleep_ms(2_000)
-    assert [await ann.declare(name, passive=True) for name in ("exclusive", "durable")] == [0, 0]
-    assert await bob.is_stored("", 1, "amq.fanout")
-    assert [await ann.declare(name, passive=True) for name in ("exclusive", "durable")] == [1, 1]
+    assert [await ann.declare(name, passive=True) for name in ("exclusive", "durable")] == [2, 2]
 
 
 @with_pools()

@@ -274,7 +274,7 @@ async def test_a_denied_binding_or_alternate_exchange_stops_serving_only_its_aut
             with pytest.raises(TopicAuthorizationFailed, match=destination):
                 await route(ANN)
         async with teams.denied(source, AclOperation.READ):
-            assert await route(BOB) == []
+            assert await route(BOB) == ["q"]
     async with teams.denied("amqp.q"):
         await declare(teams.bob)
         assert await route(ANN) == ["q"]

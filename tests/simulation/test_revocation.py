@@ -1,13 +1,17 @@
 """A revoked permission or a deleted user ends what rested on it, and nothing else."""
 
+from contextlib import suppress
+
 import pytest
 from support.sim.backup_scene import MemoryStore
 from support.sim.mqtt_sessions import PASSWORD as MQTT_PASSWORD, with_users
 from support.sim.teams import ANN, BOB, PASSWORD, ROOT, with_teams
 
 from logcluster.apps.backup import create_backup, restore_backup
+from logcluster.broker.requests.access import Operation
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.reasons import MqttError
+from logcluster.model.errors import BrokerNotAvailable, PreconditionFailed, TopicAuthorizationFailed
 from logcluster.model.rights import Acl, AclOperation, ResourceType
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
 from logcluster.node.routing import Routing
@@ -37,95 +41,187 @@ async def replace_ann(teams, *topics):
     await teams.root.admin.create_acls([Acl.allow("User:ann", ALL, TOPIC, topic) for topic in topics])
 
 
+async def readable(teams, *queues, caller=ANN):
+    """Return those of the queues that a connection may consume."""
+    await teams.world.sleep_ms(100)
+    session, found = await connect(teams, caller), []
+    for name in queues:
+        with suppress(TopicAuthorizationFailed):
+            found.append((await teams.on(0, session.readable_queue(name))).name)
+    return found
+
+
+def reading(queue):
+    return [Acl.allow("User:ann", READ, kind, f"amqp.{queue}") for kind in (TOPIC, ResourceType.GROUP)]
+
+
+async def read(client, topic):
+    async with client.consumer(topic, start="earliest", until="end") as consumer:
+        return [record.value async for record in consumer]
+
+
 @with_teams()
-async def test_a_binding_stops_serving_its_author_however_the_permission_ends(teams):
-    admin = teams.root.admin
+async def test_the_author_of_a_binding_is_locked_out_of_its_queues_however_the_permission_ends(teams):
+    admin, queues = teams.root.admin, ["bobs", "given", "own"]
     await admin.routing.declare_exchange(PAYROLL)
     await subscribe(teams.ann, "own")
     await subscribe(teams.ann, "given", declarer=teams.root)
     await subscribe(teams.ann, "bobs", declarer=teams.bob)
-    everything = ["bobs", "given", "own"]
-    assert await route(teams) == everything
+    await teams.ann.admin.routing.declare_queue(NamedQueue(name="unbound"))
+
+    async def check(*, is_locked):
+        assert await readable(teams, *queues, "unbound") == [*(() if is_locked else queues), "unbound"]
+        assert await readable(teams, *queues, caller=BOB) == await route(teams) == queues
+
+    await check(is_locked=False)
     async with teams.denied("amqp.payroll", READ):
-        assert await route(teams) == ["bobs"]
-    assert await route(teams) == everything
+        await check(is_locked=True)
+    await check(is_locked=False)
 
+    grants = [acl for name in (*queues, "unbound") for acl in reading(name)]
     await admin.delete_acls(principal="User:ann")
-    await admin.create_acls([Acl.allow("User:ann", READ, TOPIC, "amqp.own"), Acl.allow("Role:hr", ALL, TOPIC, "*")])
-    assert await route(teams) == ["bobs", "given"], "she can no longer read the given queue"
+    await admin.create_acls([*grants, Acl.allow("Role:hr", ALL, TOPIC, "*")])
+    await check(is_locked=True)
     await admin.alter_user("ann", add_roles=["hr"])
-    assert await route(teams) == everything
+    await check(is_locked=False)
     await admin.alter_user("ann", remove_roles=["hr"])
-    assert await route(teams) == ["bobs", "given"]
+    await check(is_locked=True)
 
-    await replace_ann(teams, "amqp.given", "amqp.payroll2")
-    assert await route(teams) == ["bobs", "own"]
     await admin.delete_user("ann")
-    assert await route(teams) == everything, "others may consume from the queues of a deleted user"
+    assert await route(teams) == queues
+    await admin.create_user("ann", PASSWORD)
+    await admin.create_acls(grants)
+    await check(is_locked=True)
+    await admin.create_acls(reading("payroll"))
+    await check(is_locked=False)
 
 
 @with_teams()
-async def test_a_queue_behind_a_denied_link_is_withheld_unless_it_has_another_route(teams):
+async def test_a_lock_covers_every_way_to_read_and_loses_nothing(teams):
+    await teams.root.admin.routing.declare_exchange(PAYROLL)
+    await subscribe(teams.ann, "own")
+    await teams.root.admin.create_topic("dlq.amqp.own")
+    async with teams.root.producer() as producer:
+        await producer.send("dlq.amqp.own", b"parked")
+    async with teams.denied("amqp.payroll", READ):
+        await teams.root.admin.routing.publish("payroll", "key", b"salaries")
+        for topic in ("amqp.own", "dlq.amqp.own"):
+            with pytest.raises(TopicAuthorizationFailed, match="brings messages there"):
+                await read(teams.ann, topic)
+        with pytest.raises(TopicAuthorizationFailed):
+            async with teams.ann.queue("amqp.own", group="amqp.own") as queue:
+                await queue.read(1, timeout_ms=5_000)
+        answer = await teams.root.admin.check_acl(READ, TOPIC, "amqp.own", principal="User:ann")
+        assert not answer.is_allowed and "amqp.payroll" in answer.reason
+    await teams.world.sleep_ms(100)
+    assert await read(teams.ann, "amqp.own") == [b"salaries"]
+
+
+@with_teams()
+async def test_a_lock_follows_exchanges_and_dead_letters_including_later_bindings(teams):
     routing = teams.ann.admin.routing
     await routing.declare_exchange(Exchange(name="payroll", arguments={"alternate-exchange": "rest"}))
     for name in ("rest", "copy"):
         await routing.declare_exchange(Exchange(name=name, type="fanout"))
-    for client, queue in ((teams.ann, "own"), (teams.bob, "bobs")):
-        await subscribe(client, queue, "copy")
     await routing.bind(Binding(source="rest", destination="copy", destination_type="exchange"))
+    await routing.declare_queue(NamedQueue(name="expired"))
+    arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "expired"}
+    await teams.root.admin.routing.declare_queue(NamedQueue(name="own", arguments=arguments))
+    await routing.bind(Binding(source="copy", destination="own"))
     for source in ("amqp.payroll", "amqp.rest"):
         async with teams.denied(source, READ):
-            assert await route(teams) == ["bobs"]
-    assert await route(teams) == ["bobs", "own"]
-    async with teams.denied("amqp.rest", READ):
-        await teams.bob.admin.routing.bind(Binding(source="rest", destination="own"))
-        assert await route(teams) == ["bobs", "own"]
+            assert await readable(teams, "own", "expired") == []
+            await subscribe(teams.bob, "bobs", "copy")
+            assert await readable(teams, "bobs") == []
+            assert await route(teams) == ["bobs", "own"]
+            await teams.bob.admin.routing.delete_queue("bobs")
+    assert await readable(teams, "own", "expired") == ["own", "expired"]
 
 
 @with_teams()
-async def test_an_exclusive_queue_is_withheld_only_from_the_revoked_user(teams):
-    await teams.root.admin.routing.declare_exchange(PAYROLL)
-    await teams.ann.admin.routing.bind(Binding(source="payroll", destination="amq.fanout", destination_type="exchange"))
-    for caller in (ANN, ROOT):
-        session = await connect(teams, caller)
-        await teams.on(0, session.declare_queue(caller.principal, is_exclusive=True, arguments={}))
-        await teams.on(0, session.bind(Binding(source="amq.fanout", destination=caller.principal)))
+async def test_removing_a_link_does_not_release_what_it_has_delivered(teams):
+    ann, root = teams.ann.admin.routing, teams.root.admin.routing
+    await root.declare_exchange(PAYROLL)
+    await ann.declare_exchange(Exchange(name="copy", type="fanout"))
+    first = Binding(source="payroll", destination="copy", destination_type="exchange")
+    second = Binding(source="copy", destination="own")
+    await ann.bind(first)
+    await subscribe(teams.ann, "own", "copy")
+    await subscribe(teams.bob, "bobs")
     async with teams.denied("amqp.payroll", READ):
-        assert await route(teams) == ["root"]
+        with pytest.raises(TopicAuthorizationFailed):
+            await ann.unbind(second)
+        for remove, entry in (
+            (ann.delete_exchange, "copy"),
+            (root.delete_exchange, "payroll"),
+            (root.unbind, first),
+            (root.unbind, second),
+        ):
+            with pytest.raises(PreconditionFailed, match=r"'ann' could then read .* in queue 'own'"):
+                await remove(entry)
+        await teams.bob.admin.routing.unbind(Binding(source="payroll", destination="bobs"))
+        async with teams.denied("amqp.own", READ):
+            await root.unbind(first)
+            assert await route(teams) == []
 
 
 @with_teams()
-async def test_a_former_administrator_keeps_only_the_bindings_of_others(teams):
+async def test_only_an_administrator_releases_an_author_by_repeating_its_binding(teams):
+    admin, binding = teams.root.admin, Binding(source="payroll", destination="shared")
+    await admin.routing.declare_exchange(PAYROLL)
+    await subscribe(teams.ann, "shared")
+    async with teams.denied("amqp.payroll", READ):
+        await teams.bob.admin.routing.bind(binding)
+        assert await readable(teams, "shared") == []
+        assert await readable(teams, "shared", caller=BOB) == ["shared"]
+        await admin.routing.bind(binding)
+        assert await readable(teams, "shared") == ["shared"]
+
+
+@with_teams()
+async def test_a_former_administrator_is_locked_out_of_an_exclusive_queue(teams):
     await teams.root.admin.alter_user("ann", superuser=True)
     await teams.root.admin.routing.declare_exchange(PAYROLL)
     session = await connect(teams, ANN)
-    for name in ("own", "bobs"):
-        await teams.on(0, session.declare_queue(name, arguments={}))
-        await teams.on(0, session.bind(Binding(source="payroll", destination=name)))
-    await teams.root.admin.delete_acls(principal="User:ann")
-    await teams.root.admin.create_acls([Acl.allow("User:ann", READ, TOPIC, "amqp.own")])
-    await teams.root.admin.alter_user("ann", superuser=False)
-    assert await route(teams) == ["bobs"]
-    await replace_ann(teams, "amqp.payroll")
-    assert await route(teams, ANN) == await route(teams, BOB) == ["bobs", "own"]
+    await teams.on(0, session.declare_queue("own", is_exclusive=True, arguments={}))
+    await teams.on(0, session.bind(Binding(source="payroll", destination="own")))
+    async with teams.denied("amqp.payroll", READ):
+        await teams.on(0, session.readable_queue("own"))
+        await teams.root.admin.alter_user("ann", superuser=False)
+        await teams.world.sleep_ms(100)
+        with pytest.raises(TopicAuthorizationFailed, match="payroll"):
+            await teams.on(0, session.readable_queue("own"))
 
 
 @with_teams()
-async def test_a_restored_binding_keeps_its_author_which_other_users_can_neither_see_nor_choose(teams):
+async def test_a_restored_binding_keeps_its_author_which_other_users_cannot_see(teams):
     routing = teams.root.admin.routing
     await routing.declare_exchange(PAYROLL)
     await subscribe(teams.ann, "own")
-    (binding,) = (await routing.definitions()).bindings
     assert [one.author for one in (await teams.bob.admin.routing.definitions()).bindings] == [""]
     await create_backup(teams.root, store := MemoryStore())
     await routing.delete_queue("own")
     await restore_backup(teams.root, store, topics=["amqp.own"])
-    assert await route(teams) == ["own"]
+    assert await readable(teams, "own") == ["own"]
     async with teams.denied("amqp.payroll", READ):
-        assert await route(teams) == []
-        await routing.unbind(binding)
-        await teams.bob.admin.routing.bind(binding)
-        assert await route(teams) == ["own"]
+        assert await readable(teams, "own") == []
+
+
+@with_teams()
+async def test_a_restarted_broker_serves_no_queue_before_it_has_the_bindings(teams):
+    await teams.root.admin.routing.declare_exchange(PAYROLL)
+    await subscribe(teams.ann, "own")
+    async with teams.denied("amqp.payroll", READ):
+        await teams.nodes[0].stop()
+        teams.nodes[0].start()
+        outcomes = set()
+        while TopicAuthorizationFailed not in outcomes:
+            await teams.world.sleep_ms(1)
+            if (node := teams.nodes[0].node) is not None and node.context.access.rules is not None:
+                with pytest.raises((BrokerNotAvailable, TopicAuthorizationFailed)) as refusal:
+                    node.context.access.check(ANN, Operation.READ_TOPIC, "amqp.own")
+                outcomes.add(refusal.type)
+        assert BrokerNotAvailable in outcomes
 
 
 @with_teams()
@@ -165,20 +261,3 @@ async def test_the_session_of_a_deleted_user_is_neither_resumed_nor_in_the_way(c
     for client_id, user in (("taken", "alice"), ("resumed", "bob"), ("kept", "alice")):
         await (await cluster.connect(client_id, user=user, clean=True, expiry_s=0)).close()
     await cluster.wait(lambda: records.WILL_AUTHOR not in cluster.stored_kinds())
-
-
-@with_teams()
-async def test_a_queue_that_is_granted_to_another_user_keeps_receiving(teams):
-    admin = teams.root.admin
-    await admin.routing.declare_exchange(PAYROLL)
-    for name in ("given", "given.team", "own", "own.team"):
-        await subscribe(teams.ann, name, declarer=teams.root if name.startswith("given") else None)
-    await subscribe(teams.ann, "bobs", declarer=teams.bob)
-    await admin.delete_acls(principal="User:bob")
-    await admin.create_acls([Acl.allow("User:bob", READ, TOPIC, "*", host="192.0.2.1")])
-    async with teams.denied("amqp.payroll", READ):
-        assert await route(teams) == ["bobs"]
-        for name in ("amqp.given", "amqp.own"):
-            named = Acl.allow("User:bob", READ, TOPIC, name, host="192.0.2.1")
-            await admin.create_acls([named, Acl.allow("Role:team", READ, TOPIC, f"{name}.", prefixed=True)])
-        assert await route(teams) == ["bobs", "given", "given.team", "own"]

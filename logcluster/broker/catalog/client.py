@@ -95,6 +95,10 @@ class CatalogClient:
         return self.follower.is_current
 
     @property
+    def is_loaded(self) -> bool:
+        return self.follower.was_current or not self.exists
+
+    @property
     def exists(self) -> bool:
         return self._topic.exists
 

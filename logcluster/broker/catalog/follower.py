@@ -69,6 +69,10 @@ class CatalogFollower:
         return is_leased and not self._may_be_fenced()
 
     @property
+    def was_current(self) -> bool:
+        return self._leased_ms > _NEVER_MS
+
+    @property
     def is_recovering(self) -> bool:
         return self._clock.monotonic_ms() - self._recovered_ms < LAPSE_MS
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from logcluster.core.catalog.cloud_entries import CloudChange, CloudEntry
+from logcluster.core.catalog.read_locks import ReadLocks
 from logcluster.core.catalog.records import Entry
 from logcluster.core.catalog.view import LinkGuard
 from logcluster.model.cloud.queues import CloudQueue
@@ -30,6 +31,9 @@ class CatalogView(Protocol):
     @property
     def cloud_queues(self) -> Mapping[str, CloudQueue]:
         """The same queues, as the APIs see them."""
+
+    @property
+    def read_locks(self) -> ReadLocks: ...
 
     def has_virtual_host(self, name: str) -> bool: ...
 
@@ -90,6 +94,10 @@ class Catalog(Protocol):
     @property
     def is_current(self) -> bool:
         """Whether the view has every completed change. If not, await `ready` before routing by it."""
+
+    @property
+    def is_loaded(self) -> bool:
+        """Whether the view has been current since this broker started, or the cluster has no catalog."""
 
     @property
     def exists(self) -> bool:

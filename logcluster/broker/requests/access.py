@@ -175,6 +175,8 @@ class Access:
         """See `LogTopics.record_check`. Set by the node."""
         self.on_deferred_denial: Callable[[Caller, str, str], None] = lambda *_: None
         """Called with the author, the kind of write and the resource. Set by the node."""
+        self.read_lock: Callable[[Caller, str], LogClusterError | None] = lambda *_: None
+        """Returns why a caller must not read a topic that its ACLs allow; see `ReadLocks`. Set by the node."""
 
     def check(self, caller: Caller, operation: Operation, name: str = "") -> None:
         """Return if the caller may do it.
@@ -189,11 +191,16 @@ class Access:
             BrokerNotAvailable, NotReady: this node does not know yet.
         """
         # The way of every record: what was decided once holds until the rules change.
-        if (rights := self._rights()) is self._decided_by and (
+        if (rights := self._rights()) is not self._decided_by or not (
             self._decisions.get((caller, operation, name))
             or (operation in _OF_MQTT and rights is not None and self._is_allowed_in_mqtt(caller, operation, name))
         ):
-            return
+            self._check_acls(caller, operation, name)
+        if operation is Operation.READ_TOPIC and (lock := self.read_lock(caller, name)) is not None:
+            self.audit_refusal(caller, operation.name.lower(), name)
+            raise lock
+
+    def _check_acls(self, caller: Caller, operation: Operation, name: str) -> None:
         if not self._is_known():
             self._check_without_metadata(caller, operation)
             return
@@ -208,6 +215,12 @@ class Access:
         Raises:
             BrokerNotAvailable, NotReady: this node does not know yet.
         """
+        return self.is_granted(caller, operation, name) and (
+            operation is not Operation.READ_TOPIC or self.read_lock(caller, name) is None
+        )
+
+    def is_granted(self, caller: Caller, operation: Operation, name: str) -> bool:
+        """As `may`, but by the ACLs alone."""
         if not self._is_known():
             self._check_without_metadata(caller, operation)
             return True
@@ -253,7 +266,8 @@ class Access:
             return None
         caller = decode_author(author).caller
         self.on_deferred_denial(caller, write, name)
-        error = _refusal(caller, operation, name)
+        lock = self.read_lock(caller, name) if operation is Operation.READ_TOPIC else None
+        error = lock or _refusal(caller, operation, name)
         reason = "that user has been deleted" if self.is_deleted(author) else error.message
         return type(error)(
             f"the {write} belongs to {caller.principal!r}, and {reason}",

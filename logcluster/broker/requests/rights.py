@@ -110,6 +110,10 @@ class RightsRequests:
             return Explanation(False, None, "this node requires authentication")
         if rights.is_open:
             return Explanation(True, None, "the cluster has no users yet, so all clients have full access")
+        if is_allowed and (operation, resource_type) == (AclOperation.READ, ResourceType.TOPIC):
+            reader = Caller(name, "", host, "", roles=roles)
+            if (lock := self._access.read_lock(reader, resource_name)) is not None:
+                return Explanation(False, None, lock.message)
         return Explanation(is_allowed, rule, _reason(rights, question, is_allowed, rule))
 
     def _readable(self, caller: Caller, operation: Operation = Operation.DESCRIBE_CLUSTER) -> RightsImage:

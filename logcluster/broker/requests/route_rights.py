@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
-from logcluster.broker.catalog.ports import CatalogView
+from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.requests.access import Access, Operation
+from logcluster.core.catalog.read_locks import AuthoredLink
+from logcluster.core.catalog.records import key_of
 from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.rights_image import RightsImage
-from logcluster.model.acl_filters import AclFilter
-from logcluster.model.authors import AUTHORS_SEPARATOR, by_name, decode_author, principal_of
+from logcluster.model.authors import AUTHORS_SEPARATOR, decode_author, principal_of
 from logcluster.model.caller import Caller
-from logcluster.model.principals import acl_principal_key, principal_key
-from logcluster.model.rights import ANY, USER, Acl, AclOperation, PatternType, Permission, ResourceType
-from logcluster.model.routing.entries import ANY_QUEUE, Binding, Exchange, NamedQueue, resource_name
+from logcluster.model.errors import BrokerNotAvailable, PreconditionFailed, TopicAuthorizationFailed
+from logcluster.model.names import DEAD_LETTER_TOPICS
+from logcluster.model.routing.entries import ANY_QUEUE, Binding, Exchange, NamedQueue, is_resource_name, resource_name
+from logcluster.model.routing.holding import governing_resource
 
-_READING: Final = (AclOperation.READ, AclOperation.ALL)
 AUTHORS_MAX: Final = 8
 _READ, _WRITE = Operation.READ_TOPIC, Operation.WRITE_TOPIC
 
@@ -45,30 +45,32 @@ def _permitted_authors(access: Access, entry: Binding | Exchange | NamedQueue) -
 def authors_with(access: Access, entry: Binding | Exchange | NamedQueue, author: str) -> str:
     """Return an entry's authors after a permitted user has repeated it.
 
-    The other permitted authors stay, because any of the users may be deleted first.
+    The other authors stay, because any of the permitted ones may be deleted first, and the others must stay locked out.
     """
     permitted = _permitted_authors(access, entry)
     added = [one for one in _authors(author) if principal_of(one) not in map(principal_of, permitted)]
     if len(permitted) >= AUTHORS_MAX or not added:
         return entry.author
-    return author and AUTHORS_SEPARATOR.join([*permitted, *added][:AUTHORS_MAX])
+    present = {principal_of(one) for one in (*permitted, *added)}
+    denied = [one for one in _authors(entry.author) if principal_of(one) not in present]
+    return author and AUTHORS_SEPARATOR.join([*permitted, *added, *denied][:AUTHORS_MAX])
 
 
 class RouteRights:
-    """Implements `LinkGuard`, and authorizes dead letters. It must be subscribed to the metadata."""
+    """Implements `LinkGuard`, enforces read locks, and authorizes dead letters. Subscribe it to the metadata."""
 
-    def __init__(self, access: Access, view: CatalogView, creator_of: Callable[[NamedQueue], str]) -> None:
-        self._creator_of = creator_of
+    def __init__(self, access: Access, catalog: Catalog) -> None:
         self._access = access
-        self._view = view
+        self._catalog = catalog
+        self._view = catalog.view
         self._rights: RightsImage | None = None
-        self._grants: dict[str, list[Acl]] = {}
-        view.set_guard(self)
+        access.read_lock = self._read_lock
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         if image.rights is not self._rights:
-            self._rights, self._grants = image.rights, {}
+            self._rights = image.rights
             self._view.set_guard(self)
+            self._view.read_locks.decide_by(lambda link: not self._is_granted(link, link.source))
 
     def check_dead_letters(self, queue: NamedQueue) -> str:
         """Return a principal who may still declare the queue's dead-letter exchange, or raise the denial."""
@@ -84,9 +86,11 @@ class RouteRights:
         return principal_of(author)
 
     def is_denied(self, link: Binding | Exchange) -> bool:
-        """Whether each author lacks one of the permissions. A link whose users are all gone concerns nobody."""
-        access = self._access
-        return not _permitted_authors(access, link) and not all(map(access.is_deleted, _authors(by_name(link.author))))
+        """Whether none of a link's authors may write to its destination."""
+        if not link.author:
+            return False
+        _, (_, destination) = permissions_of(link)
+        return not any(self._access.author_may(author, _WRITE, destination) for author in _authors(link.author))
 
     def check_publisher(self, link: Binding | Exchange, publisher: str) -> None:
         """A denied link refuses its authors' messages. Those of others pass, or they would be confirmed and lost."""
@@ -95,49 +99,39 @@ class RouteRights:
             if publisher == principal_of(author) and not self._access.is_deleted(author):
                 self._access.check_author(author, _WRITE, destination, _kind(link))
 
-    def withholds(self, link: Binding | Exchange, queue: NamedQueue) -> bool:
-        """Whether no author may read the link's source any more, and the queue would still serve one of them.
+    def check_removal(self, entry: Binding | Exchange) -> None:
+        """Refuse a removal that would let a user read what a queue has received since the user's revocation."""
+        stored = self._view.entry(key_of(entry))
+        if not isinstance(stored, Binding | Exchange):
+            return
+        for queue, link in self._view.read_locks.released_by(stored):
+            if self._is_granted(link, queue.topic):
+                user = principal_of(link.author)
+                raise PreconditionFailed(
+                    f"nothing was removed, because {user!r} could then read the messages "
+                    f"of {link.source!r} in queue {queue.name!r}",
+                    hint=f"first delete the queue, or remove that user's permission to read {queue.topic!r}",
+                )
 
-        Other queues keep receiving, because their consumers have lost no permission. A namesake counts as the author.
-        """
-        access, (_, source), authors = self._access, permissions_of(link)[0], _authors(by_name(link.author))
-        if any(access.author_may(author, _READ, source) for author in authors):
-            return False
-        creator, names = self._creator_of(queue), set(map(principal_of, authors))
-        if queue.owner is not None:  # only its connection can read it
-            readers = authors if not creator or creator in names else []
-        elif self._serves_others(queue, creator, names):
-            readers = []
-        else:
-            readers = [author for author in authors if access.author_may(author, _READ, queue.topic)]
-        for author in readers:
-            access.on_deferred_denial(decode_author(author).caller, _kind(link), source)
-        return bool(readers)
+    def _is_granted(self, link: AuthoredLink, name: str) -> bool:
+        """A namesake counts as the author, because it can be granted the same queues."""
+        return self._access.is_granted(decode_author(link.author).caller, _READ, name)
 
-    def _serves_others(self, queue: NamedQueue, creator: str, names: set[str]) -> bool:
-        """Whether another user has declared a queue, or was granted it. An administrator declares queues for others."""
-        declarer = Caller(creator, "", "", "")
-        if creator and creator not in names and not self._access.may(declarer, Operation.ALTER_CLUSTER):
-            return True
-        principals = {USER + principal_key(name) for name in names}
-        return any(
-            acl_principal_key(acl.principal) not in principals
-            and (acl.pattern_type is PatternType.LITERAL or creator not in names)
-            for acl in self._grants_of(queue.topic)
+    def _read_lock(self, caller: Caller, topic: str) -> TopicAuthorizationFailed | None:
+        name = topic.removeprefix(DEAD_LETTER_TOPICS)
+        if not is_resource_name(name) or self._access.sees_all(caller):
+            return None
+        if not self._catalog.is_loaded:
+            raise BrokerNotAvailable("this broker has not loaded the AMQP bindings yet")
+        link = self._view.read_locks.of(caller.principal).get(governing_resource(name))
+        if link is None:
+            return None
+        return TopicAuthorizationFailed(
+            f"{caller.principal!r} may not read {topic!r}, because that user's {_kind(link.link)} brings messages "
+            f"there from {link.source!r}, which the user may no longer read",
+            principal=caller.principal,
+            hint=f"restore the permission to read {link.source!r}, or see docs/reference/permissions.md#bindings",
         )
-
-    def _grants_of(self, topic: str) -> list[Acl]:
-        """The ACLs that allow reading a topic, except those for all topics, which do not show who consumes it."""
-        if topic not in self._grants:
-            wanted = AclFilter(
-                permission=Permission.ALLOW, resource_type=ResourceType.TOPIC, resource_name=topic, is_match=True
-            )
-            self._grants[topic] = [
-                acl
-                for acl in (self._rights.acls if self._rights is not None else ())
-                if wanted.matches(acl) and acl.operation in _READING and acl.resource_name != ANY
-            ]
-        return self._grants[topic]
 
 
 def _authors(text: str) -> list[str]:
@@ -145,4 +139,4 @@ def _authors(text: str) -> list[str]:
 
 
 def _kind(link: Binding | Exchange) -> str:
-    return "binding" if isinstance(link, Binding) else "exchange"
+    return "binding" if isinstance(link, Binding) else "alternate exchange"

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from typing import Final, Protocol, TypeAlias
 
 from logcluster.core.amqp.delays import asks_for_delay
 from logcluster.core.catalog.cloud_entries import CloudEntry
 from logcluster.core.catalog.matchers import MATCHERS, Bindings, HashMatcher, Matcher, hashed_text
+from logcluster.core.catalog.read_locks import ReadLocks
 from logcluster.core.catalog.records import Entry, VirtualHost, is_pending
 from logcluster.core.catalog.validation import PREDECLARED, describe, matching_type, predeclared
 from logcluster.model.cloud.queues import CloudQueue
@@ -16,6 +17,7 @@ from logcluster.model.errors import BrokerNotAvailable
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
     CONSISTENT_HASH,
+    DEFAULT_EXCHANGE,
     DEFAULT_VIRTUAL_HOST,
     DELAYED_MESSAGE,
     Binding,
@@ -35,8 +37,6 @@ _CACHED_ROUTE_SIZE_BYTES: Final = 250
 
 Name: TypeAlias = tuple[str, str]
 """A virtual host and a name in it."""
-_Step: TypeAlias = tuple[Binding | Exchange, NamedQueue | str, bool]
-"""A link, its queue or the name of its exchange, and whether it is denied."""
 _predeclared: Final = lru_cache(maxsize=1024)(predeclared)
 
 
@@ -44,46 +44,10 @@ class LinkGuard(Protocol):
     """Authorizes links, which are bindings and exchanges with an alternate, if they have an author."""
 
     def is_denied(self, link: Binding | Exchange, /) -> bool:
-        """Whether the other methods must decide for each message."""
+        """Whether `check_publisher` must decide for each message."""
 
     def check_publisher(self, link: Binding | Exchange, publisher: str, /) -> None:
         """Raise to refuse a principal's message that would take a denied link."""
-
-    def withholds(self, link: Binding | Exchange, queue: NamedQueue, /) -> bool:
-        """Whether a queue must not get a message that reaches it only through a denied link."""
-
-
-class _Frontier:
-    """Yields each exchange of a walk once. Those behind denied links come last.
-
-    Attributes:
-        names: the exchanges to visit next. The walk appends to it.
-        detours: likewise, the denied links to exchanges.
-        permitted: the queues that the walk had found before the first detour, which are never withheld.
-    """
-
-    __slots__ = ("_queues", "detours", "names", "permitted")
-
-    def __init__(self, first: str, queues: Iterable[str]) -> None:
-        self._queues = queues
-        self.names = [first]
-        self.detours: list[tuple[Binding | Exchange, str]] = []
-        self.permitted: Container[str] = ()
-
-    def __iter__(self) -> Iterator[str]:
-        seen: set[str] = set()
-        yield from self._unseen(seen)
-        if self.detours:
-            self.permitted = frozenset(self._queues)
-        for _, name in self.detours:
-            self.names = [name]
-            yield from self._unseen(seen)
-
-    def _unseen(self, seen: set[str]) -> Iterator[str]:
-        for name in self.names:
-            if name not in seen:
-                seen.add(name)
-                yield name
 
 
 class RoutingView:
@@ -93,12 +57,14 @@ class RoutingView:
         version: changes whenever an entry other than a cloud queue does.
         cloud_entries: the cloud queues by name. They are kept apart, so that no AMQP name can reach them.
         cloud_queues: the same queues, as the APIs see them.
+        read_locks: what the authors of revoked links must not read.
     """
 
     def __init__(self) -> None:
         self.version = 0
         self.cloud_entries: dict[str, CloudEntry] = {}
         self.cloud_queues: dict[str, CloudQueue] = {}
+        self.read_locks = ReadLocks(self)
         self._entries: dict[bytes, Entry] = {}
         self._hosts: dict[str, None] = {}
         self._exchanges: dict[Name, Exchange] = {}
@@ -142,7 +108,7 @@ class RoutingView:
 
     def has_both_ends(self, binding: Binding) -> bool:
         """Whether the source and the destination of a binding in the view exist."""
-        return (binding.virtual_host, binding.source) in self._matchers and self._destination(binding) is not None
+        return (binding.virtual_host, binding.source) in self._matchers and self.destination_of(binding) is not None
 
     def definitions(self, virtual_host: str | None = None) -> Definitions:
         """Return all entries, including light queues, of one virtual host or of all."""
@@ -207,8 +173,8 @@ class RoutingView:
         host, depends_on_headers, holding = first.virtual_host, False, None
         queues: dict[str, NamedQueue] = {}
         denied: list[Binding | Exchange] = []
-        frontier = _Frontier(first.name, queues)
-        for name in frontier:
+        names, seen = [first.name], {first.name}
+        for name in names:
             # The caller's entry may be that of a deleted exchange, and must not decide what is cached.
             exchange = self.exchange(host, name)
             if exchange is None:
@@ -216,7 +182,7 @@ class RoutingView:
             if not name:
                 queues.update((key, queue) for key in routing_keys if (queue := self._queues.get((host, key))))
                 continue
-            keys = routing_keys
+            keys, following = routing_keys, []
             depends_on_headers = depends_on_headers or exchange.type in ("headers", DELAYED_MESSAGE)
             if exchange.type == DELAYED_MESSAGE and not is_trial and asks_for_delay(headers()):
                 holding = self._holding_queue(exchange)
@@ -227,20 +193,23 @@ class RoutingView:
                 and (text := hashed_text(exchange, headers, properties)) is not None
             ):
                 keys, depends_on_headers = [text], True
-            for link, destination, is_denied in self._links(exchange, keys, headers, publisher, denied):
+            destinations = self._destinations(exchange, keys, headers, publisher, denied)
+            for destination in destinations:
                 if isinstance(destination, NamedQueue):
                     queues[destination.name] = destination
-                elif is_denied:
-                    frontier.detours.append((link, destination))
                 else:
-                    frontier.names.append(destination)
+                    following.append(destination.name)
+            # As in RabbitMQ, the default exchange is no alternate.
+            if not destinations and (alternate := exchange.alternate):
+                self._authorize(exchange, publisher, denied)
+                following.append(alternate)
+            for other in following:
+                if other not in seen:
+                    seen.add(other)
+                    names.append(other)
         if holding is not None:  # a denied link can refuse its author's message only before that is confirmed
             self._walk(first, routing_keys, headers, publisher, properties, is_trial=True)
-        found = tuple(queues.values())
-        if frontier.detours:
-            links, permitted = [link for link, _ in frontier.detours], frontier.permitted
-            found = tuple(queue for queue in found if queue.name in permitted or not self._is_withheld(queue, links))
-        return found, depends_on_headers or bool(denied)
+        return tuple(queues.values()), depends_on_headers or bool(denied)
 
     def _holding_queue(self, exchange: Exchange) -> NamedQueue:
         queue = self._holding_queues.get((exchange.virtual_host, holding_name(exchange)))
@@ -248,48 +217,49 @@ class RoutingView:
             raise BrokerNotAvailable(f"{describe(exchange)} is still being created")
         return queue
 
-    def _links(
+    def _destinations(
         self,
         exchange: Exchange,
         keys: Sequence[str],
         headers: Callable[[], Table],
         publisher: str,
         denied: list[Binding | Exchange],
-    ) -> list[_Step]:
-        """Return the links by which a message leaves an exchange."""
-        matcher, found = self._matchers.get((exchange.virtual_host, exchange.name)), list[_Step]()
+    ) -> list[NamedQueue | Exchange]:
+        matcher, found = self._matchers.get((exchange.virtual_host, exchange.name)), []
         for binding in () if matcher is None else matcher.match(keys, headers):
-            is_denied = bool(binding.author) and self._is_denied(binding, publisher, denied)
-            destination = self._destination(binding)
-            if isinstance(destination, Exchange):
-                found.append((binding, destination.name, is_denied))
-            elif destination is not None and not (is_denied and self._is_withheld(destination, [binding])):
-                found.append((binding, destination, is_denied))
-            if found and type(matcher) is HashMatcher:
-                break
-        # As in RabbitMQ, the default exchange is no alternate.
-        if not found and (alternate := exchange.alternate):
-            found.append((exchange, alternate, self._is_denied(exchange, publisher, denied)))
+            if binding.author:
+                self._authorize(binding, publisher, denied)
+            if (destination := self.destination_of(binding)) is not None:
+                found.append(destination)
+                if type(matcher) is HashMatcher:
+                    break
         return found
 
-    def _is_denied(self, link: Binding | Exchange, publisher: str, denied: list[Binding | Exchange]) -> bool:
+    def _authorize(self, link: Binding | Exchange, publisher: str, denied: list[Binding | Exchange]) -> None:
         if self._guard is None or id(link) in self._allowed_links:
-            return False
-        if not self._guard.is_denied(link):
+            return
+        if self._guard.is_denied(link):
+            denied.append(link)
+            self._guard.check_publisher(link, publisher)
+        else:
             self._allowed_links.add(id(link))
-            return False
-        denied.append(link)
-        self._guard.check_publisher(link, publisher)
-        return True
 
-    def _is_withheld(self, queue: NamedQueue, links: Sequence[Binding | Exchange]) -> bool:
-        guard = self._guard
-        return guard is not None and any(guard.withholds(link, queue) for link in links)
+    def destination_of(self, entry: Binding | Exchange | NamedQueue) -> NamedQueue | Exchange | None:
+        """Return a binding's destination, an exchange's alternate, or the target of a queue's dead letters."""
+        host = entry.virtual_host
+        if isinstance(entry, Binding):
+            if entry.destination_type == "queue":
+                return self._queues.get((host, entry.destination))
+            return self.exchange(host, entry.destination)
+        if isinstance(entry, Exchange):
+            return self.exchange(host, entry.alternate) if entry.alternate else None
+        name = entry.options.dead_letter_exchange
+        if name == DEFAULT_EXCHANGE:
+            return self._queues.get((host, entry.options.dead_letter_routing_key or ""))
+        return None if name is None else self.exchange(host, name)
 
-    def _destination(self, binding: Binding) -> NamedQueue | Exchange | None:
-        if binding.destination_type == "queue":
-            return self._queues.get((binding.virtual_host, binding.destination))
-        return self.exchange(binding.virtual_host, binding.destination)
+    def bindings_from(self, exchange: Exchange) -> Iterable[Binding]:
+        return self._bindings.get((exchange.virtual_host, exchange.name), {}).values()
 
     def _forget_routes(self) -> None:
         self._routes.clear()
@@ -326,6 +296,7 @@ class RoutingView:
             case _:
                 return False
         self._entries[key] = entry
+        self.read_locks.add(key, entry)
         self.version += 1
         self._forget_routes()
         return True
@@ -360,6 +331,7 @@ class RoutingView:
                     self._matchers.pop(source, None)
                 elif source in self._matchers:
                     self._matchers[source].remove(key, entry)
+        self.read_locks.remove(key, entry)
         self.version += 1
         self._forget_routes()
         return entry

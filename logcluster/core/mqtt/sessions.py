@@ -74,7 +74,7 @@ class Sessions:
         reroute: Callable[[LogMessage], LogMessage],
         *,
         may_publish_will: Callable[[str, str, bytes], bool],
-        is_deleted: Callable[[str], bool] = lambda _: False,
+        is_deleted: Callable[[str], bool],
         is_upgraded: Callable[[], bool] = lambda: True,
     ) -> None:
         self.backlogs = Backlogs(host.journal, is_upgraded)

@@ -126,6 +126,8 @@ def test_an_operation_needs_each_of_its_permissions_and_no_other(secured, name):
         operation(channel)
     if rights[:2] == OWN:
         secured.channel_with(on(DELETE, "own")).queue_delete("own")
+    if name == "declare an exchange":  # its alternate would lock ann out of the other exchange
+        secured.channel_with(on(DELETE, "main")).exchange_delete("main")
     if name == "bind":  # the binding would refuse ann's later messages
         secured.root.channel().queue_unbind("q", "ex", "a")
 

@@ -31,5 +31,5 @@ def test_a_seed_with_users_always_does_the_same() -> None:
     options = RunOptions(seed=54, messaging=True, duration_ms=DURATION_MS)
     first = run_seed(options)
     assert any("app-guest" in line for line in first.derived)
-    assert first.statistics["messaging.route.withheld"] and first.statistics["messaging.route.open"]
+    assert first.statistics["messaging.tenant.locked"] and first.statistics["messaging.tenant.served"]
     assert first.trace_hash == run_seed(options).trace_hash

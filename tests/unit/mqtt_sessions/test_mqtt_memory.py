@@ -21,7 +21,9 @@ class Shard:
         self.pool, journal = Pool("pool", 1 << 30), Journal(encode_record, lambda: None)
         budgets = Budgets(*(self.pool.account() for _ in range(5)), Mock(), Mock())
         host, forwarding = InboxHost(journal, Mock(), Mock(), Mock(), budgets), Forwarding(journal, budgets, Mock())
-        self.sessions = Sessions(host, forwarding, Limits(*[1 << 30] * 4), Mock(), Mock(), may_publish_will=Mock())
+        self.sessions = Sessions(
+            host, forwarding, Limits(*[1 << 30] * 4), Mock(), Mock(), may_publish_will=Mock(), is_deleted=Mock()
+        )
 
     def load(self, kind, number, record, suffix=b""):
         self.sessions.restore(records.numbered_key(kind, number) + suffix, decode_record(kind, encode_record(record)))

@@ -1,13 +1,15 @@
-"""Lets a tenant bind queues, ends its permission in some way, and checks each broker's routes during the faults."""
+"""Lets a tenant bind queues, ends its permission in some way, and checks each broker's decisions during the faults."""
 
 from __future__ import annotations
 
 from contextlib import suppress
 from typing import Final
 
+from logcluster.broker.requests.access import Access, Operation
 from logcluster.client.client import Client
 from logcluster.core.catalog.records import key_of
 from logcluster.core.metadata.rights_image import RightsImage
+from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError, UserExists, UserNotFound
 from logcluster.model.rights import PRODUCER_BYTE_RATE, Acl, AclOperation, Permission, QuotaKey, ResourceType
 from logcluster.model.routing.entries import Binding, NamedQueue
@@ -22,6 +24,7 @@ ROLE: Final = "subscriber"
 SOURCE: Final = "amq.fanout"
 OWN, OTHER = (Binding(source=SOURCE, destination=name) for name in ("tenant", "other"))
 """The tenant makes both bindings, but can read only the first queue."""
+READER: Final = Caller(TENANT, "", "", "")
 READ_SOURCE: Final = Acl.allow(f"Role:{ROLE}", AclOperation.READ, ResourceType.TOPIC, f"amqp.{SOURCE}")
 DENY_SOURCE: Final = Acl.deny(f"User:{TENANT}", AclOperation.READ, ResourceType.TOPIC, f"amqp.{SOURCE}")
 READ_QUEUE: Final = Acl.allow(f"User:{TENANT}", AclOperation.READ, ResourceType.TOPIC, "amqp.tenant")
@@ -83,20 +86,22 @@ class RevokingActor(BookActor):
                 node = machine.node if machine.state == "running" else None
                 component = None if node is None else node.components.find(CatalogComponent)
                 if node is not None and component is not None and (rights := node.context.access.rules) is not None:
-                    with suppress(LogClusterError):  # it does not know the ACLs yet
-                        self._check(machine.name, component, rights)
+                    with suppress(LogClusterError):  # it has not loaded the ACLs or the catalog yet
+                        self._check(machine.name, component, node.context.access, rights)
 
-    def _check(self, name: str, component: CatalogComponent, rights: RightsImage) -> None:
+    def _check(self, name: str, component: CatalogComponent, access: Access, rights: RightsImage) -> None:
         view, user = component.catalog.view, rights.users.get(TENANT)
         exchange = view.exchange("/", SOURCE)
         assert exchange is not None, "it is predeclared"
         routed = {queue.name for queue in view.route(exchange, [""], dict)}
-        may_read = user is not None and ROLE in user.roles and READ_SOURCE in rights.acls
-        is_revoked = user is not None and READ_QUEUE in rights.acls and (not may_read or DENY_SOURCE in rights.acls)
         for binding in (OWN, OTHER):
-            if view.entry(key_of(binding)) is not None and view.queue("/", binding.destination) is not None:
-                is_wanted = binding is OTHER or not is_revoked
-                self.ledger.count("messaging.route", "open" if is_wanted else "withheld")
-                if (binding.destination in routed) != is_wanted:
-                    what = "does not route" if is_wanted else "still routes"
-                    self.report("messaging-revocation", f"{name} {what} to the queue {binding.destination!r}")
+            is_bound = view.entry(key_of(binding)) is not None and view.queue("/", binding.destination) is not None
+            if is_bound and binding.destination not in routed:
+                self.report("messaging-revocation", f"{name} does not route to the queue {binding.destination!r}")
+        if OWN.destination in routed and READ_QUEUE in rights.acls:
+            has_role = user is not None and ROLE in user.roles
+            is_permitted = has_role and READ_SOURCE in rights.acls and DENY_SOURCE not in rights.acls
+            if access.may(READER, Operation.READ_TOPIC, READ_QUEUE.resource_name) != is_permitted:
+                what = "locks out a permitted" if is_permitted else "serves a revoked"
+                self.report("messaging-revocation", f"{name} {what} tenant")
+            self.ledger.count("messaging.tenant", "served" if is_permitted else "locked")
