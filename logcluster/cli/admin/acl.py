@@ -312,6 +312,8 @@ def _print_answers(settings: Settings, rows: Sequence[dict[str, Any]], who: str)
     first = refused[0]
     if first["rule"] is not None:
         hint = "remove the deny ACL with `logcluster acl rm`"
+    elif not first["reason"].startswith("no ACL"):
+        hint = "an ACL on this resource would not change that; see the reason above"
     else:
         name = "" if first["resource_type"] == "cluster" else f" {shlex.quote(first['resource_name'])}"
         whom = shlex.quote(who)
