@@ -105,7 +105,7 @@ class FakeRights:
         }
         question = Question(principal.removeprefix(USER), (), host, operation, resource_type, resource_name, client_id)
         decision = Authorizer(RightsImage(users=users, acls=self.rules)).decide(question)
-        return SimpleNamespace(is_allowed=decision.is_allowed, rule=decision.rule, reason="no rule allows it")
+        return SimpleNamespace(is_allowed=decision.is_allowed, rule=decision.rule, reason="no ACL allows it")
 
     async def set_quotas(
         self, changes: Mapping[QuotaKey, Mapping[str, float | None]], *, validate_only: bool = False

@@ -128,6 +128,15 @@ def test_check_says_which_rule_decides(rights: FakeRights) -> None:
     }  # fmt: skip
 
 
+def test_check_suggests_no_acl_for_a_denial_that_has_another_reason(rights, monkeypatch):
+    async def check_acl(*_, **__):
+        return SimpleNamespace(is_allowed=False, rule=None, reason="this node requires authentication")
+
+    monkeypatch.setattr(type(rights), "check_acl", check_acl)
+    shown = run("check", "anonymous", "--operation", "read", "--topic", "orders")
+    assert shown.exit_code == 1 and "requires authentication" in shown.stdout and "acl add" not in shown.stderr
+
+
 def test_check_of_the_current_user_names_that_user(rights):
     shown = run("check", "--operation", "write", "--topic", "orders")
     assert "bob lacks the write permission on topic orders" in shown.stderr
