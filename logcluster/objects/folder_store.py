@@ -45,10 +45,12 @@ class FolderStore:
             async for part in parts:
                 await self._run("write", name, partial(writer.write, part))
             await self._run("write", name, writer.commit)
-        except BaseException:
+        except BaseException as error:
             if writer.abandon():
                 with suppress(RuntimeError):  # closed; the file is deleted as garbage later
-                    self._threads.submit(writer.discard)
+                    discarding = self._threads.submit(writer.discard)
+                    if not isinstance(error, asyncio.CancelledError | RemoteStorageUnavailable):
+                        await asyncio.wait([discarding], timeout=self._timeout_s)  # a retry needs the file's name
             raise
 
     async def get(self, name: str) -> bytes | None:

@@ -49,6 +49,14 @@ async def test_the_file_is_synced_before_it_has_its_name_and_the_folders_afterwa
     assert synced == [(path.stat().st_ino, False), *folders]
 
 
+async def test_a_write_whose_source_fails_has_freed_its_name_when_it_returns(store, tmp_path, monkeypatch):
+    discard = folder_store._Writer.discard
+    monkeypatch.setattr(folder_store._Writer, "discard", lambda self: (threading.Event().wait(0.05), discard(self)))
+    with pytest.raises(OSError, match="local disk"):
+        await store.put("a/x", parts_of(b"data", OSError("the local disk failed")))
+    assert not os.listdir(tmp_path)
+
+
 async def test_a_cancelled_write_leaves_nothing(store, tmp_path):
     written = asyncio.Event()
 
