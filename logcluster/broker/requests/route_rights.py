@@ -86,11 +86,12 @@ class RouteRights:
         return principal_of(author)
 
     def is_denied(self, link: Binding | Exchange) -> bool:
-        """Whether none of a link's authors may write to its destination."""
-        if not link.author:
+        """Whether no author may write to the destination. Deleted users do not count, as they cannot publish."""
+        authors = [author for author in _authors(link.author) if author and not self._access.is_deleted(author)]
+        if not authors:
             return False
         _, (_, destination) = permissions_of(link)
-        return not any(self._access.author_may(author, _WRITE, destination) for author in _authors(link.author))
+        return not any(self._access.author_may(author, _WRITE, destination) for author in authors)
 
     def check_publisher(self, link: Binding | Exchange, publisher: str) -> None:
         """A denied link refuses its authors' messages. Those of others pass, or they would be confirmed and lost."""
