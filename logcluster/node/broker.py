@@ -81,7 +81,7 @@ class BrokerCore:
         self.storage_quotas = StorageQuotas(lambda: self.replicas.partitions)
         for subscriber in (self.replicas, self.quotas, self.storage_quotas):
             self.loader.subscribe(subscriber)
-        self.loader.taken_image = lambda: self.replicas.taken_image
+        self.loader.applied_image = lambda: self.replicas.applied_image
         self.lifecycle.storage_use = self.storage_quotas.measure
         self.lifecycle.waiting_use = self.storage_quotas.measure_waiting
         self.lifecycle.on_exhausted = self.storage_quotas.close

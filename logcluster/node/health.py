@@ -51,7 +51,7 @@ class Health(Component):
         self._problem = ""
         self._is_stopping = False
         self._next_round_ms = self._next_resignation_ms = 0
-        context.replicas.allow_for(self._sync_allowance_ms)
+        context.replicas.set_stall_allowance(self._sync_allowance_ms)
         if context.quorum.raft is not None:
             context.quorum.raft.allowance_ms = self._sync_allowance_ms
 

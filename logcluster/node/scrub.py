@@ -33,7 +33,7 @@ class Scrub(Component):
             disk=context.disk,
         )
         self.repairs = Repairs(context.replicas, self.reader, context.channels, self._scope)
-        context.replicas.watch_short_disk(QuarantinedCopies(context.replicas, self.repairs, self._scope).make_room)
+        context.replicas.watch_low_disk_space(QuarantinedCopies(context.replicas, self.repairs, self._scope).make_room)
         self.passes = ScrubPasses(
             context.replicas,
             self.reader,

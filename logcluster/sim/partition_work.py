@@ -21,7 +21,7 @@ COSTS: Final = (
     (records, "record_to_pb", 13),
     (records, "record_from_pb", 14),
     (MetadataDraft, "apply", 7),
-    (RoleChanges, "take_role", 100),
+    (RoleChanges, "apply_role", 100),
 )
 COSTS_OF_EACH: Final = (
     (records, "changes_to_pb", 3, len),

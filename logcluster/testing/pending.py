@@ -25,7 +25,7 @@ def leadership_changes(nodes: Sequence[Node]) -> str | None:
     if {broker_id for broker_id, broker in image.brokers.items() if not broker.is_fenced} != live_ids:
         return "the controller does not know yet which brokers are running"
     for node in nodes:
-        if node.lifecycle.is_fenced or node.replicas.taken_image.offset < image.offset:
+        if node.lifecycle.is_fenced or node.replicas.applied_image.offset < image.offset:
             return f"broker {node.config.node.id} does not have the newest metadata"
         for partition in node.replicas.partitions:
             leadership = partition.leadership

@@ -17,16 +17,16 @@ from typing import Any, Final, NamedTuple, cast
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 
 Buffer = bytes | bytearray
-PartitionNews = tuple[int, bytes, int, int, int]
+PartitionUpdate = tuple[int, bytes, int, int, int]
 """Handle, record batches, high watermark, log start offset, log end offset."""
-Progress = tuple[int, int, int, int]
+ProgressReport = tuple[int, int, int, int]
 """Handle, reported offset, log end offset, log start offset."""
 
 
 class Reports(NamedTuple):
     """A follower's offsets, and the additional credit that it grants to the leader."""
 
-    partitions: list[Progress]
+    partitions: list[ProgressReport]
     credit_bytes: int
 
 
@@ -42,7 +42,7 @@ def has_fixed_fields(payload: Buffer) -> bool:
     return bool(payload) and payload[0] == _FIXED_FIELDS
 
 
-def encode_data(partitions: Sequence[PartitionNews]) -> list[bytes]:
+def encode_data(partitions: Sequence[PartitionUpdate]) -> list[bytes]:
     """What a leader has to tell of these partitions, as the parts of one message; batches are not copied."""
     parts = [_DATA.pack(_FIXED_FIELDS, len(partitions))]
     pack = _PARTITION.pack
@@ -53,7 +53,7 @@ def encode_data(partitions: Sequence[PartitionNews]) -> list[bytes]:
     return parts
 
 
-def decode_data(payload: Buffer) -> list[PartitionNews]:
+def decode_data(payload: Buffer) -> list[PartitionUpdate]:
     """Read what `encode_data` made.
 
     Raises:
@@ -61,7 +61,7 @@ def decode_data(payload: Buffer) -> list[PartitionNews]:
     """
     source = payload if type(payload) is bytes else memoryview(payload)  # so that large batches are copied once
     unpack, fields_size, position = _PARTITION.unpack_from, _PARTITION.size, _DATA.size
-    partitions: list[PartitionNews] = []
+    partitions: list[PartitionUpdate] = []
     try:
         for _ in range(_DATA.unpack_from(payload)[1]):
             handle, high_watermark, log_start_offset, log_end_offset, size = unpack(payload, position)
@@ -75,7 +75,7 @@ def decode_data(payload: Buffer) -> list[PartitionNews]:
     return partitions
 
 
-def encode_reports(reports: Sequence[Progress], credit_bytes: int) -> bytes:
+def encode_reports(reports: Sequence[ProgressReport], credit_bytes: int) -> bytes:
     """Write what `Reports` has."""
     return _REPORTS.pack(_FIXED_FIELDS, credit_bytes) + b"".join(starmap(_PROGRESS.pack, reports))
 
@@ -101,7 +101,7 @@ def read_request(payload: Buffer) -> pb.ReplicateRequest | Reports:
     return decode_reports(payload) if has_fixed_fields(payload) else pb.ReplicateRequest.FromString(cast(Any, payload))
 
 
-def read_response(payload: Buffer) -> pb.ReplicateResponse | list[PartitionNews]:
+def read_response(payload: Buffer) -> pb.ReplicateResponse | list[PartitionUpdate]:
     """Read what a leader sent.
 
     Raises:

@@ -13,9 +13,9 @@ from logcluster.api.data.service import DataServicer
 from logcluster.api.replication_service import ReplicationServicer, add_replication_service
 from logcluster.broker.metadata.loader import MetadataPublisher
 from logcluster.broker.metadata.producer_ids import ProducerIds
+from logcluster.broker.replication.maintenance import MaintenanceSettings
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
-from logcluster.broker.replication.upkeep import UpkeepSettings
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.fetch import FetchHandler
 from logcluster.broker.requests.offsets import OffsetRequests
@@ -232,7 +232,7 @@ class Broker:
                 broker_id=self.broker_id,
                 cluster_id=CLUSTER_ID,
                 replica_lag_time_ms_max=world.replica_lag_time_ms_max,
-                upkeep=UpkeepSettings(in_sync_check_interval_ms=100),
+                maintenance=MaintenanceSettings(in_sync_check_interval_ms=100),
             ),
             log_manager=log_manager,
             clock=clock,

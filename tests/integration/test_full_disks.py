@@ -53,7 +53,7 @@ async def test_a_full_leader_sends_producers_to_its_successor_and_follows_on(wor
 async def test_when_all_disks_are_full_the_producer_is_told_at_once_and_readers_go_on(world: World) -> None:
     for broker in world.brokers.values():
         leave(broker, DiskSpaceLevel.FULL)
-    await eventually(lambda: not world[1].partition().require_leader().state.has_successor_with_room())
+    await eventually(lambda: not world[1].partition().require_leader().state.has_successor_with_space())
     ack = await world.produce(1, b"refused")
     with pytest.raises(DiskFull, match="the disk of broker 1 is full") as caught:
         raise_for(ack)
@@ -84,12 +84,12 @@ async def test_records_that_full_followers_could_not_take_are_refused_before_the
     leave(world[2], DiskSpaceLevel.NONE)
     leave(world[3], DiskSpaceLevel.NONE)
     remotes = world[1].partition().require_leader().state.remotes
-    await eventually(lambda: all(remote.room is DiskSpaceLevel.NONE for remote in remotes.values()))
+    await eventually(lambda: all(remote.disk_space is DiskSpaceLevel.NONE for remote in remotes.values()))
     with pytest.raises(DiskFull, match="the disks of brokers 2, 3 are full"):
         raise_for(await world.produce(1, b"refused"))
     assert world[1].partition().log.log_end_offset == 1
     leave(world[2], DiskSpaceLevel.PLENTY)
-    await eventually(lambda: remotes[2].room is DiskSpaceLevel.PLENTY)
+    await eventually(lambda: remotes[2].disk_space is DiskSpaceLevel.PLENTY)
     raise_for(await world.produce(1, b"second"))
 
 
@@ -105,7 +105,7 @@ async def test_markers_are_committed_when_there_is_no_room_for_records(world: Wo
     for broker in world.brokers.values():
         leave(broker, DiskSpaceLevel.NONE)
     remotes = leadership.state.remotes
-    await eventually(lambda: all(remote.room is DiskSpaceLevel.NONE for remote in remotes.values()))
+    await eventually(lambda: all(remote.disk_space is DiskSpaceLevel.NONE for remote in remotes.values()))
     assert replica.last_stable_offset == 1
     assert leadership.transactions.end([TransactionEnd(**producer, coordinator_epoch=0, outcome="commit")]) == [None]
     await eventually(lambda: replica.last_stable_offset == 3)
@@ -118,4 +118,6 @@ async def test_deleting_a_topic_makes_room_without_a_restart(world: World) -> No
     for broker in world.brokers.values():
         leave(broker, DiskSpaceLevel.FULL)
     world.controller.remove_topic()
-    await eventually(lambda: all(broker.manager.disk_room < DiskSpaceLevel.FULL for broker in world.brokers.values()))
+    await eventually(
+        lambda: all(broker.manager.disk_space_level < DiskSpaceLevel.FULL for broker in world.brokers.values())
+    )

@@ -44,7 +44,7 @@ class MetadataLoader:
     def __init__(self, *, feature_level_max: int = FEATURE_LEVEL_MAX, shared: SharedImages | None = None) -> None:
         self.full_brokers: frozenset[int] = frozenset()
         """Brokers whose disk is full, as the active controller last said; no part of the metadata."""
-        self.taken_image: Callable[[], MetadataImage] = lambda: self.image
+        self.applied_image: Callable[[], MetadataImage] = lambda: self.image
         """The newest image that this broker acts by. The controller goes by its position when it lets this broker lead,
         and another one go; so whoever takes an image step by step says here how far it is."""
         self.image = EMPTY

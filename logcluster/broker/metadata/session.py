@@ -432,7 +432,7 @@ class BrokerLifecycle:
             self._sequence += 1
             if len(self._sent_ms) < UNANSWERED_MAX:
                 self._sent_ms[self._sequence] = self._clock.monotonic_ms()
-            image = self._loader.taken_image()
+            image = self._loader.applied_image()
             yield controller_pb2.BrokerSessionRequest(
                 broker_id=self._identity.broker_id,
                 broker_epoch=self.broker_epoch,

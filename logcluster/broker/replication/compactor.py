@@ -136,12 +136,12 @@ class Compactor:
     def reconfigure(self, settings: CompactorSettings) -> None:
         """Use other settings, also for the pass in progress."""
         self._settings = settings
-        self.on_disk_room()
+        self.on_disk_space_change()
         self._pace.set_limits(
             bytes_per_second_max=settings.bytes_per_second_max, processor_percent=settings.processor_percent
         )
 
-    def on_disk_room(self) -> None:
+    def on_disk_space_change(self) -> None:
         """The disk space level has changed."""
         interval_ms = self._settings.check_interval_ms
         self._interval.set_length(min(interval_ms, URGENT_INTERVAL_MS) if self._is_urgent else interval_ms)
@@ -164,7 +164,7 @@ class Compactor:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        self.on_disk_room()
+        self.on_disk_space_change()
         while True:
             await self._interval.wait()
             await self.compact_all()

@@ -122,7 +122,7 @@ class Copier:
             probe("replication.move.copy_completed")
             self.remove(subscription)
 
-    def on_room(self) -> None:
+    def on_disk_space_change(self) -> None:
         """The follower's disk space level has changed."""
         for queue in self._queues.values():
             queue.changed.set()
@@ -140,7 +140,7 @@ class Copier:
 
     def _next_copy(self, queue: _CopyQueue) -> _Copy | None:
         for copy in queue.copies:
-            if not copy.is_sent and self._feed.has_room_for(copy.subscription.replica):
+            if not copy.is_sent and self._feed.has_disk_space_for(copy.subscription.replica):
                 return copy
         return None
 

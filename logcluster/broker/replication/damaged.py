@@ -90,7 +90,7 @@ class Rechecks:
 
     Args:
         has_no_leader: whether a partition has no leader according to this broker's metadata.
-        on_sound: called when a log is in use again.
+        on_log_intact: called when a log is in use again.
     """
 
     def __init__(
@@ -99,14 +99,14 @@ class Rechecks:
         *,
         log_manager: LogManager,
         has_no_leader: Callable[[TopicIdPartition], bool],
-        on_sound: Callable[[TopicIdPartition], None],
+        on_log_intact: Callable[[TopicIdPartition], None],
         clock: Clock,
         disk: DiskExecutor,
     ) -> None:
         self._damaged = damaged
         self._log_manager = log_manager
         self._has_no_leader = has_no_leader
-        self._on_sound = on_sound
+        self._on_log_intact = on_log_intact
         self._clock = clock
         self._disk = disk
         self._backoffs: dict[TopicIdPartition, Backoff] = {}
@@ -138,4 +138,4 @@ class Rechecks:
             except LogClusterError:
                 return  # the directory has stopped, and says so itself
             if log is not None and self._log_manager.readmit(look, log):
-                self._on_sound(key)
+                self._on_log_intact(key)

@@ -7,8 +7,8 @@ older data off the event loop.
 
 A new high watermark is sent with the next data, and alone only after `HIGH_WATERMARK_DELAY_MS`, because a separate
 message costs both brokers as much as one with a batch. Only a follower that has consumers receives it at once. Markers
-after which more data is expected are delayed too, but only for `PATIENCE_MS`. Thousands of partitions may subscribe,
-report or become ready at once, so each turn of the event loop handles only some of them.
+after which more data is expected are delayed too, but only for `DEFERRED_SEND_MS`. Thousands of partitions may
+subscribe, report or become ready at once, so each turn of the event loop handles only some of them.
 
 Invariants: a subscription receives each byte of the log once and in order. A follower's reports count only after its
 history was found to agree with this log. A subscription that has ended never counts again.
@@ -54,8 +54,8 @@ from logcluster.storage.batch_scan import OFFSET_MAX, has_batch
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import (
     Buffer,
-    PartitionNews,
-    Progress,
+    PartitionUpdate,
+    ProgressReport,
     Reports,
     decode_reports,
     encode_data,
@@ -73,7 +73,7 @@ HIGH_WATERMARK_DELAY_MS: Final = 20
 HIGH_WATERMARK_DELAY_MS_PER_PARTITION: Final = 5
 """With many active partitions, each gets data less often, so a longer delay is needed to save their updates."""
 HIGH_WATERMARK_DELAY_MS_MAX: Final = 250
-PATIENCE_MS: Final = 2
+DEFERRED_SEND_MS: Final = 2
 SUBSCRIPTIONS_MAX: Final = 100_000
 _NO_ROOM: Final = DiskSpaceLevel.NONE
 """A member of an enum takes long to look up."""
@@ -121,7 +121,7 @@ class FeedSubscription:
         feed.ready[self] = None
         feed.stream.write_soon()
 
-    def on_patient_append(self) -> None:
+    def on_deferred_append(self) -> None:
         """There is more to send, with the next message."""
         self.feed.ready[self] = None
         self.feed.wake_soon()
@@ -216,7 +216,7 @@ class ReplicaFeed:
         self._responses: list[pb.PartitionData] = []
         self._untimed: dict[FeedSubscription, None] = {}
         """They get old records, whose append times must be sent first."""
-        self._read_news: list[PartitionNews] = []
+        self._read_news: list[PartitionUpdate] = []
         """What was read from disk, to be sent."""
         self._cold: dict[FeedSubscription, None] = {}
         self._cold_waiter: asyncio.Future[None] | None = None
@@ -297,7 +297,7 @@ class ReplicaFeed:
             for subscribe in subscribes:
                 self._subscribe(subscribe)
 
-    def _on_reports(self, reports: Sequence[Progress]) -> None:
+    def _on_reports(self, reports: Sequence[ProgressReport]) -> None:
         follower_id, epoch, now_ms = self.follower_id, self.follower_broker_epoch, self._clock.monotonic_ms()
         for handle, reported_offset, log_end_offset, log_start_offset in reports:
             subscription = self._subscriptions.get(handle)
@@ -312,16 +312,16 @@ class ReplicaFeed:
                     follower_id, epoch, reported_offset, log_end_offset, log_start_offset, now_ms
                 )
 
-    def has_room_for(self, replica: Replica) -> bool:
+    def has_disk_space_for(self, replica: Replica) -> bool:
         """Whether the follower's disk accepts records of this partition."""
         return self._room.for_topic(is_internal=replica.is_internal) is not _NO_ROOM
 
     def _on_room(self, disk_room: int) -> None:
         """The follower's disk takes more, or less, than before."""
         self._room = DiskSpaceLevel(min(max(disk_room, DiskSpaceLevel.PLENTY), DiskSpaceLevel.EXHAUSTED))
-        self.copier.on_room()
+        self.copier.on_disk_space_change()
         for subscription in self._subscriptions.values():
-            subscription.leadership.on_replica_room(self.follower_id, self._room)
+            subscription.leadership.on_replica_disk_space(self.follower_id, self._room)
             self.ready[subscription] = None
         self.stream.write_soon()
 
@@ -392,7 +392,7 @@ class ReplicaFeed:
         self._subscriptions[handle] = subscription
         leadership.subscriptions[self.follower_id] = subscription
         leadership.state.reset_replica(self.follower_id, broker_epoch=self.follower_broker_epoch)
-        leadership.on_replica_room(self.follower_id, self._room)
+        leadership.on_replica_disk_space(self.follower_id, self._room)
         self.copier.update(subscription)
         leadership.on_replica_report(
             self.follower_id,
@@ -440,7 +440,7 @@ class ReplicaFeed:
     def wake_soon(self) -> None:
         """Something is ready that need not go out alone."""
         if self._patience_timer is None:
-            self._patience_timer = self._loop.call_later(PATIENCE_MS / 1000, self._lose_patience)
+            self._patience_timer = self._loop.call_later(DEFERRED_SEND_MS / 1000, self._lose_patience)
 
     def _lose_patience(self) -> None:
         self._patience_timer = None
@@ -473,7 +473,7 @@ class ReplicaFeed:
         if leadership.subscriptions.get(self.follower_id) is subscription:
             del leadership.subscriptions[self.follower_id]
         if self.follower_id not in leadership.subscriptions:
-            leadership.on_replica_gone(self.follower_id)
+            leadership.on_replica_unsubscribed(self.follower_id)
 
     def _respond(self, data: pb.PartitionData) -> None:
         self._responses.append(data)
@@ -524,7 +524,7 @@ class ReplicaFeed:
         taken, self._responses = self._responses[:count], self._responses[count:]
         return taken
 
-    def collect(self) -> list[PartitionNews]:
+    def collect(self) -> list[PartitionUpdate]:
         """What is ready, within credit, size and number."""
         news, self._read_news = self._read_news, []
         room = min(MESSAGE_SIZE_BYTES_MAX, self._credit_bytes)
@@ -555,9 +555,9 @@ class ReplicaFeed:
             del self.ready[subscription]
         return some
 
-    def _is_held_back(self, subscription: FeedSubscription, news: list[PartitionNews]) -> bool:
+    def _is_held_back(self, subscription: FeedSubscription, news: list[PartitionUpdate]) -> bool:
         """Whether the follower has no room for the partition's records. It is then told everything but these."""
-        if self.has_room_for(subscription.replica) or subscription.lacks_only_markers():
+        if self.has_disk_space_for(subscription.replica) or subscription.lacks_only_markers():
             return False
         if subscription.next_offset < subscription.replica.log.log_end_offset:
             probe("replication.feed.held_back")
@@ -631,7 +631,7 @@ class ReplicaFeed:
         self.stream.write_soon()
 
 
-def _news(subscription: FeedSubscription, data: bytes) -> PartitionNews:
+def _news(subscription: FeedSubscription, data: bytes) -> PartitionUpdate:
     """What there is to tell of a partition, which counts as told from now on."""
     replica = subscription.replica
     log = replica.log

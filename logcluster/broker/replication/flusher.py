@@ -81,7 +81,7 @@ class Flusher:
         return journaled + len(self._dirty) + len(self._slow) + len(self._lazy)
 
     @property
-    def has_many_waiting(self) -> bool:
+    def has_backlog(self) -> bool:
         """Whether more logs wait for their syncs than one group takes."""
         return len(self._dirty) + len(self._slow) > GROUP_MAX
 

@@ -208,7 +208,7 @@ class HostedPartitions:
         """The replica is in the ISR, so it has all committed records."""
         self._log_manager.unverified.clear(key)
 
-    def note_returned(self, registrations: Iterable[PartitionRegistration]) -> None:
+    def note_assigned_at_startup(self, registrations: Iterable[PartitionRegistration]) -> None:
         """These are the partitions with a replica here at the first registration of this process."""
         self._log_manager.unverified.begin(TopicIdPartition(one.topic_id, one.partition) for one in registrations)
 

@@ -316,13 +316,13 @@ class Leadership(Role[int]):
         markers: Mapping[int, ControlRecord | None] | None = None,
         times: Times | None = None,
         *,
-        is_patient: bool = False,
+        defers_send: bool = False,
     ) -> list[Appended]:
         """Stamp batches that may be appended, write them together, and offer them to the followers.
 
         Args:
             markers: the contents of the batches by producer ID, if they end transactions.
-            is_patient: more will follow soon, and followers may get both together.
+            defers_send: more will follow soon, and followers may get both together.
 
         Raises: as `append`, for the log's own reasons.
         """
@@ -360,8 +360,8 @@ class Leadership(Role[int]):
                     self.transactions.on_append(header, first_offset, marker)
         state.on_append(next_offset, now_ms)
         for subscription in self.subscriptions.values():
-            if is_patient:
-                subscription.on_patient_append()
+            if defers_send:
+                subscription.on_deferred_append()
             else:
                 subscription.on_append()
         if not replica.is_dirty:
@@ -421,7 +421,7 @@ class Leadership(Role[int]):
         space = self.replica.space
         if space is not None and space.room >= _CRITICAL:
             raise disk_full([self.leader_id], lacks_inodes=space.lacks_inodes)
-        if self.state.has_any_follower_short_of_room():
+        if self.state.has_follower_low_on_space():
             self.state.check_members_not_full()
 
     def _refuse_full(self) -> NoReturn:
@@ -433,7 +433,7 @@ class Leadership(Role[int]):
         """
         space = self.replica.space
         error = disk_full([self.leader_id], lacks_inodes=space is not None and space.lacks_inodes)
-        if not self.replica.is_internal and self.state.has_successor_with_room():
+        if not self.replica.is_internal and self.state.has_successor_with_space():
             probe("produce.refused_until_another_leads")
             raise LeaderNotAvailable(
                 f"{error.message}; leadership is moving to another replica", broker_id=self.leader_id
@@ -608,31 +608,31 @@ class Leadership(Role[int]):
             follower_id, broker_epoch, reported_offset, log_end_offset, log_start_offset, now_ms
         ):
             self._committed()
-        if state.has_outsiders and state.has_newcomer():
+        if state.has_out_of_sync_replicas and state.can_expand_isr():
             self._host.request_isr_change(self)
 
     def on_replica_deleted(self, follower_id: int, offset: int) -> None:
         """A follower has confirmed a deletion."""
         self.state.on_replica_deleted(follower_id, offset)
         self._wake_deletions()
-        if self.state.has_outsiders and self.state.has_newcomer():
+        if self.state.has_out_of_sync_replicas and self.state.can_expand_isr():
             self._host.request_isr_change(self)
 
-    def on_replica_room(self, follower_id: int, room: DiskSpaceLevel) -> None:
+    def on_replica_disk_space(self, follower_id: int, room: DiskSpaceLevel) -> None:
         """A follower said what its disk has room for."""
         state, is_internal = self.state, self.replica.is_internal
         room = room.for_topic(is_internal=is_internal)
-        if not is_internal or room is not DiskSpaceLevel.PLENTY or state.has_any_follower_short_of_room():
-            state.on_replica_room(follower_id, room)
+        if not is_internal or room is not DiskSpaceLevel.PLENTY or state.has_follower_low_on_space():
+            state.on_replica_disk_space(follower_id, room)
             self._host.request_isr_change(self)
 
     def on_held_back(self) -> None:
         """A follower takes no data, and there is some: it is not in sync any more."""
         self._host.request_isr_change(self)
 
-    def on_replica_gone(self, follower_id: int) -> None:
+    def on_replica_unsubscribed(self, follower_id: int) -> None:
         """The subscription of a follower ended."""
-        self.state.on_replica_gone(follower_id, self.replica.clock.monotonic_ms())
+        self.state.on_replica_unsubscribed(follower_id, self.replica.clock.monotonic_ms())
 
     # -- self-check ----------------------------------------------------------------------------------------------
 

@@ -49,7 +49,7 @@ class FollowerSubscription(Protocol):
     def on_append(self) -> None:
         """There is more to send."""
 
-    def on_patient_append(self) -> None:
+    def on_deferred_append(self) -> None:
         """There is more to send, best together with what comes next."""
 
     def on_high_watermark(self) -> None:

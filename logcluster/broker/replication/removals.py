@@ -5,7 +5,7 @@ which is therefore reserved until the old files are out of the way, and neither 
 them. Otherwise, recovery after a crash would apply the old log's recovery point and entries to the new log. A crash at
 any step leaves either the whole log, which the next start removes again, or a renamed directory.
 
-Related modules: `role_changes` decides when a replica is removed, and `upkeep` writes the checkpoints.
+Related modules: `role_changes` decides when a replica is removed, and `maintenance` writes the checkpoints.
 """
 
 from __future__ import annotations
@@ -109,7 +109,7 @@ class ReplicaRemovals:
         probe("replication.removal.deleted")
         stored = self._log_manager.get(key)
         self._hosted.delete(key)
-        self._paths += self._log_manager.take_deleted()  # `upkeep` would keep the files for another minute
+        self._paths += self._log_manager.take_deleted()  # `maintenance` would keep the files for another minute
         self._reserve(key, stored)
 
     def replace_damaged(self, name: str, registration: PartitionRegistration) -> None:

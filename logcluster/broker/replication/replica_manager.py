@@ -21,6 +21,7 @@ from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.broker.replication.isr_updates import IsrController, IsrUpdates
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.log_changes import LogChanges
+from logcluster.broker.replication.maintenance import MaintenanceSettings, ReplicaMaintenance
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import DirectStream
@@ -28,9 +29,8 @@ from logcluster.broker.replication.removals import ReplicaRemovals
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.reporter import ReplicaReporter
 from logcluster.broker.replication.role_changes import RoleChanges
-from logcluster.broker.replication.role_events import log_directory_failed, log_disk_room
+from logcluster.broker.replication.role_events import log_directory_failed, log_disk_space_change
 from logcluster.broker.replication.streams import LeaderStreams
-from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.config import NodeConfig
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
@@ -62,7 +62,7 @@ class ReplicaSettings:
     flush_workers_max: int = 4
     segment_bytes_max: int = 2**31 - 1
     tail_cache_bytes_max: int = LOG_TAIL_CACHE_SIZE_BYTES_MAX
-    upkeep: UpkeepSettings = field(default_factory=UpkeepSettings)
+    maintenance: MaintenanceSettings = field(default_factory=MaintenanceSettings)
     compactor: CompactorSettings = field(default_factory=CompactorSettings)
 
     @classmethod
@@ -75,7 +75,7 @@ class ReplicaSettings:
             flush_workers_max=config.data.flush_threads,
             segment_bytes_max=config.data.segment_bytes_max,
             tail_cache_bytes_max=config.data.tail_cache_bytes_max,
-            upkeep=UpkeepSettings(
+            maintenance=MaintenanceSettings(
                 checkpoint_interval_ms=config.data.checkpoint_interval_ms,
                 retention_check_interval_ms=config.broker.retention_check_interval_ms,
                 producer_expiration_ms=config.broker.producer_id_expiration_ms,
@@ -92,8 +92,8 @@ class ReplicaManager:
             object.
         broker_epoch: the epoch of this process's registration; None before it has registered.
         on_failure: called when the log directory has stopped, so that the broker no longer leads or follows.
-        on_failed_replicas: called when `failed_replicas` or `disk_room` changes, and when `taken_image` changes after a
-            large metadata change. The controller should be notified soon.
+        on_failed_replicas: called when `failed_replicas` or `disk_space_level` changes, and when `applied_image`
+            changes after a large metadata change. The controller should be notified soon.
         on_fault: called with a task that failed because of a bug. The node should stop.
     """
 
@@ -122,7 +122,7 @@ class ReplicaManager:
         self.failure: LogClusterError | None = None
         self._broker_epoch = broker_epoch
         self._on_failure = on_failure
-        self._on_news = on_failed_replicas
+        self._notify_controller = on_failed_replicas
         self._call_soon_threadsafe: Callable[..., object] | None = None
         self._scope = TaskScope("replicas", on_fault=on_fault)
         self._damaged = DamagedReplicas(broker_id=settings.broker_id, on_change=on_failed_replicas)
@@ -144,24 +144,24 @@ class ReplicaManager:
         self._streams = LeaderStreams(
             self, image=lambda: self.hosted.image, channels=channels, clock=clock, scope=self._scope
         )
-        self._upkeep = ReplicaUpkeep(
+        self._maintenance = ReplicaMaintenance(
             self.hosted,
-            settings.upkeep,
+            settings.maintenance,
             log_manager=log_manager,
             flusher=self.flusher,
             isr_updates=self._isr_updates,
             clock=clock,
             disk=disk,
         )
-        self.holds = self._upkeep.holds
-        self._roles = self._new_role_changes(on_taken=on_failed_replicas)
-        self.reporter = ReplicaReporter(self.hosted.by_id, log_manager.unverified, on_news=on_failed_replicas)
+        self.holds = self._maintenance.holds
+        self._roles = self._new_role_changes(on_applied=on_failed_replicas)
+        self.reporter = ReplicaReporter(self.hosted.by_id, log_manager.unverified, on_change=on_failed_replicas)
         self._roles.on_leaderless = self.reporter.add
         self._rechecks = Rechecks(
             self._damaged,
             log_manager=log_manager,
             has_no_leader=self._has_no_leader,
-            on_sound=self._roles.on_sound,
+            on_log_intact=self._roles.on_log_intact,
             clock=clock,
             disk=disk,
         )
@@ -170,17 +170,17 @@ class ReplicaManager:
             settings.compactor,
             log_manager=log_manager,
             holds=self.holds,
-            settle=self._upkeep.settle,
+            settle=self._maintenance.settle,
             clock=clock,
             disk=disk,
         )
-        log_manager.space.on_change = self._on_disk_room
+        log_manager.space.on_change = self._on_disk_space_change
 
-    def _new_role_changes(self, *, on_taken: Callable[[], None]) -> RoleChanges:
+    def _new_role_changes(self, *, on_applied: Callable[[], None]) -> RoleChanges:
         removals = ReplicaRemovals(
             self.hosted,
             log_manager=self.log_manager,
-            write_checkpoint=self._upkeep.write_checkpoint,
+            write_checkpoint=self._maintenance.write_checkpoint,
             clock=self.clock,
             disk=self.disk,
             scope=self._scope,
@@ -195,13 +195,13 @@ class ReplicaManager:
             broker_epoch=self._broker_epoch,
             replica_lag_time_ms_max=self.settings.replica_lag_time_ms_max,
             clock=self.clock,
-            on_taken=on_taken,
+            on_applied=on_applied,
         )
 
     def reconfigure(self, settings: ReplicaSettings) -> None:
         """Use new values of the settings that are dynamic."""
         before, self.settings = self.settings, settings
-        self._upkeep.settings = settings.upkeep
+        self._maintenance.settings = settings.maintenance
         self.compactor.reconfigure(settings.compactor)
         if settings.replica_lag_time_ms_max != before.replica_lag_time_ms_max:
             self._roles.set_replica_lag_time_ms_max(settings.replica_lag_time_ms_max)
@@ -217,7 +217,7 @@ class ReplicaManager:
         return self._broker_epoch()
 
     @property
-    def disk_room(self) -> DiskSpaceLevel:
+    def disk_space_level(self) -> DiskSpaceLevel:
         return self.log_manager.space.room
 
     @property
@@ -230,9 +230,9 @@ class ReplicaManager:
         return self.hosted.image
 
     @property
-    def taken_image(self) -> MetadataImage:
+    def applied_image(self) -> MetadataImage:
         """The newest metadata whose roles are all taken."""
-        return self._roles.taken
+        return self._roles.applied_image
 
     @property
     def is_live(self) -> bool:
@@ -267,37 +267,37 @@ class ReplicaManager:
         return self.hosted.partition_by_id(topic_id, index)
 
     def awaited_leaderships(self) -> list[Leadership]:
-        """See `ReplicaUpkeep.awaited_leaderships`."""
-        return self._upkeep.awaited_leaderships()
+        """See `ReplicaMaintenance.awaited_leaderships`."""
+        return self._maintenance.awaited_leaderships()
 
-    def allow_for(self, allowance_ms: Callable[[], int]) -> None:
+    def set_stall_allowance(self, allowance_ms: Callable[[], int]) -> None:
         """Let followers lag longer after this broker's own stalls (KIP-501)."""
-        self._upkeep.allowance_ms = allowance_ms
+        self._maintenance.allowance_ms = allowance_ms
 
     def delete_only_while(self, is_informed: Callable[[], bool]) -> None:
         """Suspend every automatic deletion whenever this broker's roles or topic settings may be outdated."""
-        self._upkeep.may_delete = self.compactor.may_delete = is_informed
+        self._maintenance.may_delete = self.compactor.may_delete = is_informed
 
     def may_delete(self) -> bool:
         """Whether automatic deletions are allowed now; see `delete_only_while`."""
-        return self._upkeep.may_delete()
+        return self._maintenance.may_delete()
 
-    def watch_short_disk(self, make_room: Callable[[], None]) -> None:
+    def watch_low_disk_space(self, make_room: Callable[[], None]) -> None:
         """Have `make_room` called every few seconds while the disk is short of space."""
-        self._upkeep.make_room = make_room
+        self._maintenance.make_room = make_room
 
     def watch_retention(self, release: Callable[[Partition, int], int]) -> Callable[[Partition], None]:
         """Have retention ask before it deletes records; returns what makes it look at a partition again.
 
         Args:
-            release: see `ReplicaUpkeep.release`.
+            release: see `ReplicaMaintenance.release`.
         """
-        self._upkeep.release = release
+        self._maintenance.release = release
         return self._apply_retention_to
 
     def keep_unread(self, limit: Callable[[TopicIdPartition, int], int]) -> None:
         """Let a reader within the cluster lower the offset below which any automatic deletion removes records."""
-        self._upkeep.read_offset = limit
+        self._maintenance.read_offset = limit
 
     def check_retention(self, key: TopicIdPartition) -> None:
         """Apply retention to a partition now, if it is still hosted."""
@@ -306,27 +306,27 @@ class ReplicaManager:
             self._apply_retention_to(partition)
 
     def _apply_retention_to(self, partition: Partition) -> None:
-        self._upkeep.apply_retention_to(partition, wall_ms=self.clock.now_ms())
+        self._maintenance.apply_retention_to(partition, wall_ms=self.clock.now_ms())
         if (leadership := partition.leadership) is not None and leadership.tier is not None:
             leadership.tier.check()
 
     def release_for_retention(self, replica: Replica, offset: int) -> int:
-        """See `ReplicaUpkeep.released_offset`."""
+        """See `ReplicaMaintenance.released_offset`."""
         partition = self.hosted.by_id.get(replica.topic_id_partition)
-        return 0 if partition is None else min(offset, self._upkeep.released_offset(partition, offset))
+        return 0 if partition is None else min(offset, self._maintenance.released_offset(partition, offset))
 
     def unheld_offset(self, replica: Replica, offset: int) -> int:
-        """See `ReplicaUpkeep.unheld_offset`."""
-        return self._upkeep.unheld_offset(replica.log, offset)
+        """See `ReplicaMaintenance.unheld_offset`."""
+        return self._maintenance.unheld_offset(replica.log, offset)
 
     def bound_producers(self, budget: ProducerBudget) -> None:
         """Count the producer state of all replicas in this budget."""
-        self._upkeep.producer_budget = budget
+        self._maintenance.producer_budget = budget
 
     def note_trimmed(self, key: TopicIdPartition) -> None:
-        """See `ReplicaUpkeep.note_trimmed`."""
-        self._upkeep.note_trimmed(key)
-        self._upkeep.note_activity()  # the next checkpoint stores the new start
+        """See `ReplicaMaintenance.note_trimmed`."""
+        self._maintenance.note_trimmed(key)
+        self._maintenance.note_activity()  # the next checkpoint stores the new start
 
     def note_refusal(self, key: TopicIdPartition) -> None:
         """A replica refuses to follow its leader."""
@@ -361,9 +361,9 @@ class ReplicaManager:
         await together(*steps)
 
     async def sync_log_start(self, replica: Replica) -> None:
-        """See `ReplicaUpkeep.sync_log_start`. The start of a tiered partition is in the metadata."""
+        """See `ReplicaMaintenance.sync_log_start`. The start of a tiered partition is in the metadata."""
         if not replica.is_tiered:
-            await self._upkeep.sync_log_start(replica.log)
+            await self._maintenance.sync_log_start(replica.log)
 
     def open_feed(self, stream: DirectStream, *, follower_id: int, follower_broker_epoch: int) -> ReplicaFeed:
         """The leader side of one replica stream."""
@@ -383,14 +383,14 @@ class ReplicaManager:
     # -- what partitions ask (PartitionHost) ---------------------------------------------------------------------
 
     def mark_dirty(self, partition: Partition) -> None:
-        self._upkeep.note_activity()
+        self._maintenance.note_activity()
         self.flusher.mark_dirty(partition)
 
     def request_isr_change(self, leadership: Leadership) -> None:
         self._isr_updates.request(leadership)
 
     def watch_waiters(self, leadership: Leadership) -> None:
-        self._upkeep.watch_waiters(leadership)
+        self._maintenance.watch_waiters(leadership)
 
     # -- life ----------------------------------------------------------------------------------------------------
 
@@ -405,8 +405,8 @@ class ReplicaManager:
         self.flusher.start(self._scope)
         self._scope.spawn(self._roles.run(), name="roles")
         self._scope.spawn(self._isr_updates.run(), name="isr-updates")
-        self._scope.spawn(self._upkeep.run(), name="upkeep")
-        self._scope.spawn(self._upkeep.run_checkpoints(), name="checkpoints")
+        self._scope.spawn(self._maintenance.run(), name="maintenance")
+        self._scope.spawn(self._maintenance.run_checkpoints(), name="checkpoints")
         self._scope.spawn(self.compactor.run(), name="compactor")
         self._scope.spawn(self._rechecks.run(), name="rechecks")
 
@@ -414,7 +414,7 @@ class ReplicaManager:
         """Take the next committed image: delete, create, lead, follow."""
         if self.log_manager.journal is not None:
             self.flusher.use_journal(self.log_manager.journal, self.log_manager.fail, self._scope, self.turn_end)
-        self._upkeep.note_role_changes(len(delta.changed_partitions))
+        self._maintenance.note_role_changes(len(delta.changed_partitions))
         self._roles.on_metadata(image, delta)
 
     async def close(self, *, clean: bool) -> bool:
@@ -471,9 +471,9 @@ class ReplicaManager:
         self._roles.stop(error)
         self._on_failure(error)
 
-    def _on_disk_room(self, before: DiskSpaceLevel) -> None:
+    def _on_disk_space_change(self, before: DiskSpaceLevel) -> None:
         """The disk takes more, or less, than before: leaders and the controller go by it."""
-        log_disk_room(self.log_manager.directory, self.log_manager.space, before)
-        self._streams.on_disk_room()
-        self.compactor.on_disk_room()
-        self._on_news()
+        log_disk_space_change(self.log_manager.directory, self.log_manager.space, before)
+        self._streams.on_disk_space_change()
+        self.compactor.on_disk_space_change()
+        self._notify_controller()

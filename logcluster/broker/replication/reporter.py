@@ -25,7 +25,7 @@ class ReplicaReporter:
 
     Args:
         unverified: the replicas that may have lost records, and have not been in sync since.
-        on_news: asks for a heartbeat.
+        on_change: asks for a heartbeat.
     """
 
     def __init__(
@@ -33,11 +33,11 @@ class ReplicaReporter:
         partitions: Mapping[TopicIdPartition, Partition],
         unverified: Container[TopicIdPartition],
         *,
-        on_news: Callable[[], None],
+        on_change: Callable[[], None],
     ) -> None:
         self._partitions = partitions
         self._unverified = unverified
-        self._on_news = on_news
+        self._on_change = on_change
         self._new: dict[TopicIdPartition, None] = {}
         self._sent: dict[TopicIdPartition, None] = {}
         self._refused: set[TopicIdPartition] = set()
@@ -48,7 +48,7 @@ class ReplicaReporter:
         self._new[key] = None
         if self._is_refusing(key):
             self._refused.add(key)
-        self._on_news()
+        self._on_change()
 
     def refusing_count(self) -> int:
         """The number of replicas that refuse to follow their leader."""
@@ -71,7 +71,7 @@ class ReplicaReporter:
                 reports[key] = report
                 self._sent[key] = None
         if self._new:
-            asyncio.get_running_loop().call_soon(self._on_news)
+            asyncio.get_running_loop().call_soon(self._on_change)
         return reports
 
     def _report(self, key: TopicIdPartition) -> ReplicaReport | None:

@@ -9,8 +9,8 @@ name an earlier process of this broker as leader, and this one must not write un
 before then, because the partition may have moved here later. A role changes only for a newer leader epoch or partition
 epoch. A replica with a damaged log rejects all requests until it may start a new log (P8).
 
-Related modules: `metadata.loader` delivers the images, `due_roles` orders the changes, `partition` changes its role,
-and `hosted` has the table.
+Related modules: `metadata.loader` delivers the images, `pending_roles` orders the changes, `partition` changes its
+role, and `hosted` has the table.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from functools import partial
 from typing import Final
 
 from logcluster.broker.replication.damaged import DamagedReplicas
-from logcluster.broker.replication.due_roles import DueRoles
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.hosted import DELETION_COST, HostedPartitions
 from logcluster.broker.replication.isr_updates import IsrUpdates
 from logcluster.broker.replication.partition import Partition
+from logcluster.broker.replication.pending_roles import PendingRoles
 from logcluster.broker.replication.removals import ReplicaRemovals, succeeds
 from logcluster.broker.replication.role_events import RoleEvents
 from logcluster.broker.replication.streams import LeaderStreams
@@ -66,7 +66,7 @@ class RoleChanges:
 
     Args:
         broker_epoch: the epoch of this process's registration; None before it has registered.
-        on_taken: called when deferred role changes have been applied.
+        on_applied: called when deferred role changes have been applied.
 
     Attributes:
         taken: the newest metadata whose roles have all been applied.
@@ -85,13 +85,13 @@ class RoleChanges:
         broker_epoch: Callable[[], int | None],
         replica_lag_time_ms_max: int,
         clock: Clock,
-        on_taken: Callable[[], None] = lambda: None,
+        on_applied: Callable[[], None] = lambda: None,
     ) -> None:
-        self.taken: MetadataImage = EMPTY
+        self.applied_image: MetadataImage = EMPTY
         self.on_leaderless: Callable[[TopicIdPartition], None] = lambda _: None
-        self._on_taken = on_taken
-        self._due = DueRoles(broker_id=broker_id)
-        self._later: dict[Hashable, Iterator[int]] = {}
+        self._on_applied = on_applied
+        self._pending = PendingRoles(broker_id=broker_id)
+        self._deferred_work: dict[Hashable, Iterator[int]] = {}
         """What can wait for the roles, by what it is about; each step gives its cost."""
         self._turns = LoopBudget()
         self._waiter: asyncio.Future[None] | None = None
@@ -127,14 +127,16 @@ class RoleChanges:
             own = image.brokers.get(self._broker_id)
             # ablation deletion-by-tombstone, removal-after-registration: own_epoch is None
             if own_epoch is None or own is None or own.broker_epoch != own_epoch:
-                self.taken = image
+                self.applied_image = image
                 return
             self._is_live = True
             delta = image.delta_since(EMPTY)
-            self._hosted.note_returned(one for one in delta.changed_partitions if self._broker_id in one.replicas)
-            self._later["slept through"] = self._hosted.delete_removed_topics()
+            self._hosted.note_assigned_at_startup(
+                one for one in delta.changed_partitions if self._broker_id in one.replicas
+            )
+            self._deferred_work["slept through"] = self._hosted.delete_removed_topics()
         if self._has_stopped:
-            self.taken = image
+            self.applied_image = image
             return
         self._change_topics(delta)
         self._events.begin(before, image, len(delta.changed_partitions))
@@ -142,9 +144,9 @@ class RoleChanges:
             self._note_due(registration)
         if delta.changed_broker_ids:
             self._streams.on_registrations(delta.changed_broker_ids)
-            self._later["newcomers"] = self._look_for_newcomers()
-        self._work()
-        if self._due:
+            self._deferred_work["newcomers"] = self._look_for_newcomers()
+        self._apply_pending()
+        if self._pending:
             probe("replication.roles.taken_later")
             self._is_behind = True
         if self._has_work:
@@ -153,9 +155,9 @@ class RoleChanges:
     def _change_topics(self, delta: MetadataDelta) -> None:
         for topic in delta.removed_topics:
             self._hosted.hide_topic(topic)
-            self._later["removed", topic.topic_id] = self._hosted.delete_topic(topic)
+            self._deferred_work["removed", topic.topic_id] = self._hosted.delete_topic(topic)
         for topic_id in delta.config_changed_topic_ids:
-            self._later["config", topic_id] = self._hosted.set_config(topic_id)
+            self._deferred_work["config", topic_id] = self._hosted.set_config(topic_id)
         for key in delta.changed_remote_logs:
             self._hosted.update_remote_log(key)
 
@@ -168,9 +170,9 @@ class RoleChanges:
         key = TopicIdPartition(registration.topic_id, registration.partition)
         # ablation missed-removal: self._broker_id in registration.replicas or key in self._hosted.by_id
         if self._broker_id in registration.replicas or self._removals.has_log(key):
-            self._due.add(registration)
+            self._pending.add(registration)
         else:
-            self._due.drop(key)
+            self._pending.drop(key)
             self._damaged.forget(key)
 
     def _retake(self, key: TopicIdPartition) -> None:
@@ -193,14 +195,14 @@ class RoleChanges:
 
     @property
     def _has_work(self) -> bool:
-        return bool(self._due or self._later)
+        return bool(self._pending or self._deferred_work)
 
     async def run(self) -> None:
         """Take what had to wait; until cancelled."""
         while True:
             if self._has_work:
                 await self._turns.next()
-                self._work()
+                self._apply_pending()
                 continue
             self._waiter = asyncio.get_running_loop().create_future()
             await self._waiter
@@ -210,25 +212,25 @@ class RoleChanges:
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
-    def _work(self) -> None:
+    def _apply_pending(self) -> None:
         """Do what is due, as much as fits into this turn."""
         turns = self._turns
-        # ablation roles-in-turns: self._due
-        while self._due and not turns.is_full:
-            registration = self._due.next()
+        # ablation roles-in-turns: self._pending
+        while self._pending and not turns.is_full:
+            registration = self._pending.next()
             turns.spend(self._cost_of(registration))
-            self.take_role(registration)
-        if not self._due and self.taken is not self._hosted.image:
-            self.taken = self._hosted.image
+            self.apply_role(registration)
+        if not self._pending and self.applied_image is not self._hosted.image:
+            self.applied_image = self._hosted.image
             self._events.end()
             if self._is_behind:
                 self._is_behind = False
-                self._on_taken()
-        while self._later and not turns.is_full:
-            subject, steps = next(iter(self._later.items()))
+                self._on_applied()
+        while self._deferred_work and not turns.is_full:
+            subject, steps = next(iter(self._deferred_work.items()))
             cost = next(steps, None)
             if cost is None:
-                del self._later[subject]
+                del self._deferred_work[subject]
             else:
                 turns.spend(cost)
 
@@ -240,10 +242,10 @@ class RoleChanges:
         key = TopicIdPartition(registration.topic_id, registration.partition)
         return ROLE_COST if key in self._hosted.by_id else HOSTING_COST
 
-    def take_role(self, registration: PartitionRegistration) -> None:
+    def apply_role(self, registration: PartitionRegistration) -> None:
         """Take the role that is due; a partition that cannot does not keep the others from theirs."""
         try:
-            self._take_role(registration)
+            self._apply_role(registration)
         except CorruptLog as error:
             self._events.not_taken(registration, error)
             self._damaged.note(registration)
@@ -252,7 +254,7 @@ class RoleChanges:
         except (Overloaded, OffsetNotAvailable) as error:  # descriptors or memory have run out
             self._on_prepared(registration, error)
 
-    def _take_role(self, registration: PartitionRegistration) -> None:
+    def _apply_role(self, registration: PartitionRegistration) -> None:
         topic = self._hosted.image.topics.get(registration.topic_id)
         if topic is None:
             return  # deleted by the same batch
@@ -298,7 +300,7 @@ class RoleChanges:
         if known_epoch is not None and registration.leader_epoch < known_epoch:
             probe("broker.metadata.older_leader_epoch_ignored")
         elif registration.leader_id == self._broker_id:
-            if ("config", topic.topic_id) in self._later:
+            if ("config", topic.topic_id) in self._deferred_work:
                 # A new leader must not accept writes to a topic that its predecessor has reported as read-only.
                 self._hosted.catch_up_config(partition, topic)
             self._lead(partition, registration)
@@ -390,7 +392,7 @@ class RoleChanges:
         """A broker became active or not: replicas may join that could not, and others are waited for no longer."""
         for leadership in list(self._hosted.led()):
             yield LOOK_COST
-            if leadership.state.has_outsiders and not leadership.is_over:
+            if leadership.state.has_out_of_sync_replicas and not leadership.is_over:
                 leadership.recheck(self._clock.monotonic_ms())
                 self._isr_updates.request(leadership)
 
@@ -399,8 +401,8 @@ class RoleChanges:
     def close(self) -> None:
         """Take no role any more, whatever the metadata says; the logs are about to be closed."""
         self._has_stopped = True
-        self._due.clear()
-        self._later.clear()
+        self._pending.clear()
+        self._deferred_work.clear()
 
     def stop(self, error: LogClusterError) -> None:
         """The log directory has stopped: end every role, and take no other."""
@@ -435,11 +437,11 @@ class RoleChanges:
             if partition.leader is not None:
                 partition.leader.replica_lag_time_ms_max = lag_time_ms_max
 
-    def on_sound(self, key: TopicIdPartition) -> None:
+    def on_log_intact(self, key: TopicIdPartition) -> None:
         """A damaged log turned out to be sound: take the role that is due, and let the controller know."""
         self._damaged.forget(key)
-        self._due.drop(key)
+        self._pending.drop(key)
         registration = self._hosted.image.partition(key.topic_id, key.partition)
         if registration is not None:
             log.warning("replica_sound_again", partition=self._events.name(key.topic_id, key.partition))
-            self.take_role(registration)
+            self.apply_role(registration)

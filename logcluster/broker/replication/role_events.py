@@ -204,7 +204,7 @@ def log_directory_failed(path: str, error: LogClusterError) -> None:
     )
 
 
-def log_disk_room(path: str, space: DiskSpace, before: DiskSpaceLevel) -> None:
+def log_disk_space_change(path: str, space: DiskSpace, before: DiskSpaceLevel) -> None:
     """A disk has become full, or is so no longer."""
     free_bytes, reserve_bytes = space.free_bytes, space.reserve_bytes
     if before < DiskSpaceLevel.FULL <= space.room:

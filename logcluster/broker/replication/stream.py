@@ -32,10 +32,10 @@ from logcluster.broker.replication.log_changes import LogChanges
 from logcluster.broker.replication.new_logs import NewLogs
 from logcluster.broker.replication.ports import DirectStream
 from logcluster.broker.replication.replica import Replica
-from logcluster.broker.replication.truncation_guard import cuts_compacted_records, guarded, note_refusal
+from logcluster.broker.replication.truncation_guard import guard_truncation, note_refusal, truncates_compacted_records
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
-from logcluster.core.replication.follower import AskAgain, FollowerDecision, Refuse, Restart, Truncate
+from logcluster.core.replication.follower import FollowerDecision, Refuse, Restart, Resubscribe, Truncate
 from logcluster.model.backoff import doubled_ms
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import EpochEnd
@@ -53,8 +53,8 @@ from logcluster.storage.log_truncation import Truncation
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import (
     Buffer,
-    PartitionNews,
-    Progress,
+    PartitionUpdate,
+    ProgressReport,
     decode_data,
     encode_reports,
     has_fixed_fields,
@@ -88,10 +88,10 @@ class ReplicateCall(DirectStream, Protocol):
     async def write(self, request: pb.ReplicateRequest) -> None: ...
     def cancel(self) -> bool: ...
     def cancelled(self) -> bool: ...
-    def __aiter__(self) -> AsyncIterator[pb.ReplicateResponse | list[PartitionNews]]: ...
+    def __aiter__(self) -> AsyncIterator[pb.ReplicateResponse | list[PartitionUpdate]]: ...
 
 
-class StreamIdentity(Protocol):
+class StreamHost(Protocol):
     """The follower's current identity, the leader that it calls, and what creates and truncates its logs."""
 
     @property
@@ -113,7 +113,7 @@ class StreamIdentity(Protocol):
     def cluster_id(self) -> str: ...
 
     @property
-    def disk_room(self) -> DiskSpaceLevel: ...
+    def disk_space_level(self) -> DiskSpaceLevel: ...
 
     @property
     def received_copies(self) -> CopyThrottles: ...
@@ -149,7 +149,7 @@ class ReplicaStream:
         self,
         leader_id: int,
         *,
-        identity: StreamIdentity,
+        identity: StreamHost,
         open_channel: Callable[[int], grpc.aio.Channel | None],
         clock: Clock,
         scope: TaskScope,
@@ -169,7 +169,7 @@ class ReplicaStream:
         self._to_unsubscribe: list[int] = []
         self._to_report: dict[_Subscription, None] = {}
         self._deletions: list[pb.DeletionReport] = []
-        self._put_off: dict[_Subscription, list[PartitionNews]] = {}
+        self._put_off: dict[_Subscription, list[PartitionUpdate]] = {}
         """What came for logs whose files are being made."""
         self._new_log_count = 0
         """Logs whose files this message has made."""
@@ -230,7 +230,7 @@ class ReplicaStream:
             failpoint("replication.follower.after_cut")
             self._subscribe_now(following)
 
-    def on_disk_room(self) -> None:
+    def on_disk_space_change(self) -> None:
         """There is room for more, or less, than the leader was told."""
         self._is_room_reported = False
         self._wake()
@@ -362,7 +362,7 @@ class ReplicaStream:
         call = self._call
         if call is None or not self._has_outgoing():
             return
-        reports: list[Progress] = []
+        reports: list[ProgressReport] = []
         if self._to_report:
             failpoint("replication.follower.before_report")
             to_report, self._to_report = self._to_report, {}
@@ -374,11 +374,11 @@ class ReplicaStream:
         if self._is_room_reported and not (self._to_subscribe or self._to_unsubscribe or self._deletions):
             call.send_now((encode_reports(reports, credit_bytes),))
             return
-        call.send_now((self._request(reports, credit_bytes).SerializeToString(),))
+        call.send_now((self._build_request(reports, credit_bytes).SerializeToString(),))
         if self._has_outgoing():
             call.write_soon()
 
-    def _request(self, reports: Sequence[Progress], credit_bytes: int) -> pb.ReplicateRequest:
+    def _build_request(self, reports: Sequence[ProgressReport], credit_bytes: int) -> pb.ReplicateRequest:
         """Reports and everything else."""
         request = pb.ReplicateRequest(credit_bytes=credit_bytes, deletions=self._deletions)
         self._deletions = []
@@ -391,7 +391,7 @@ class ReplicaStream:
             )
         if not self._is_room_reported:
             self._is_room_reported = True
-            request.disk_room = self._identity.disk_room
+            request.disk_room = self._identity.disk_space_level
         if self._to_unsubscribe:
             request.unsubscribe.extend(self._to_unsubscribe)
             self._to_unsubscribe = []
@@ -447,10 +447,10 @@ class ReplicaStream:
         self._on_news(news)
         return True
 
-    async def _take(self, response: pb.ReplicateResponse | list[PartitionNews]) -> None:
+    async def _take(self, response: pb.ReplicateResponse | list[PartitionUpdate]) -> None:
         """Take in a message of any kind and size."""
         if isinstance(response, pb.ReplicateResponse):
-            partitions: Sequence[pb.PartitionData | PartitionNews] = response.partitions
+            partitions: Sequence[pb.PartitionData | PartitionUpdate] = response.partitions
             for times in response.append_times:
                 if (subscription := self._by_handle.get(times.handle)) is not None:
                     subscription.following.replica.log.append_times.adopt(times.start_offset, times.periods)
@@ -507,7 +507,7 @@ class ReplicaStream:
             self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
         self._wake()
 
-    def _on_news(self, all_news: Sequence[PartitionNews], was_put_off: bool = False) -> None:
+    def _on_news(self, all_news: Sequence[PartitionUpdate], was_put_off: bool = False) -> None:
         clock, by_handle = self._clock, self._by_handle
         times = stamp_ms(clock), clock.monotonic_ms()
         for news in all_news:
@@ -545,7 +545,7 @@ class ReplicaStream:
         if self._has_outgoing() and self._call is not None:
             self._call.write_soon()
 
-    def _is_put_off(self, subscription: _Subscription, news: PartitionNews) -> bool:
+    def _is_put_off(self, subscription: _Subscription, news: PartitionUpdate) -> bool:
         """Have the files of an empty log made first, unless there are few; others go on meanwhile."""
         earlier = self._put_off.get(subscription)
         if earlier is not None:
@@ -593,7 +593,7 @@ class ReplicaStream:
         # ablation deposed-leader-stream: self._by_handle.pop(data.handle, None)
         self._to_unsubscribe.pop()  # the leader has forgotten the handle already
         follower, own = following.state, following.replica.log
-        decision: FollowerDecision = AskAgain()
+        decision: FollowerDecision = Resubscribe()
         failpoint("replication.follower.before_decision")
         if data.HasField("diverging_epoch"):
             point = data.diverging_epoch
@@ -624,11 +624,11 @@ class ReplicaStream:
     def _perform(self, following: Following, decision: FollowerDecision, data: pb.PartitionData) -> None:
         identity = self._identity
         try:
-            match decision := guarded(following, decision, data, identity.image):
+            match decision := guard_truncation(following, decision, data, identity.image):
                 case Truncate():
                     self._log_truncation(following, decision)
                     failpoint("replication.follower.before_truncate")
-                    if cuts_compacted_records(following, decision, data, identity.image, identity.broker_id):
+                    if truncates_compacted_records(following, decision, data, identity.image, identity.broker_id):
                         following.restart_at(0)
                     else:
                         following.truncate_to(decision.offset)
@@ -647,7 +647,7 @@ class ReplicaStream:
                     if note_refusal(following, decision):
                         self._identity.note_refusal(following.replica.topic_id_partition)
                     self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
-                case AskAgain():
+                case Resubscribe():
                     self._subscribe_later(following)
         except Overloaded:
             self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
-from logcluster.broker.replication.stream import ReplicaStream, StreamIdentity
+from logcluster.broker.replication.stream import ReplicaStream, StreamHost
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.ids import Endpoint
 from logcluster.runtime.clock import Clock
@@ -19,7 +19,7 @@ class LeaderStreams:
 
     def __init__(
         self,
-        identity: StreamIdentity,
+        identity: StreamHost,
         *,
         image: Callable[[], MetadataImage],
         channels: Channels,
@@ -61,7 +61,7 @@ class LeaderStreams:
             if stream is not None:
                 stream.on_leader_registration(self._identity.known_broker_epoch(broker_id))
 
-    def on_disk_room(self) -> None:
+    def on_disk_space_change(self) -> None:
         """The disk takes more, or less, than the leaders were told."""
         for stream in self._by_leader.values():
-            stream.on_disk_room()
+            stream.on_disk_space_change()

@@ -231,7 +231,7 @@ class LedTransactions:
             batches.append((batch, header))
             markers[producer_id] = read_marker(batch, header)
         continued = [header for end, (_, header) in zip(ends, batches, strict=True) if end.continues]
-        leadership.write_all(batches, markers, is_patient=len(continued) == len(ends))
+        leadership.write_all(batches, markers, defers_send=len(continued) == len(ends))
         for header in continued:
             self._enrolments.grant(header.producer_id, header.producer_epoch)
         failpoint("transactions.after_marker")

@@ -11,7 +11,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 log = get_logger("replica_stream")
 
 
-def guarded(
+def guard_truncation(
     following: Following, decision: FollowerDecision, response: pb.PartitionData, image: MetadataImage
 ) -> FollowerDecision:
     """Return the decision about the leader's response, or a refusal in its place."""
@@ -32,7 +32,7 @@ def guarded(
     )
 
 
-def cuts_compacted_records(
+def truncates_compacted_records(
     following: Following, decision: Truncate, response: pb.PartitionData, image: MetadataImage, broker_id: int
 ) -> bool:
     """Whether a truncation gives up records in whose favor compaction may have removed earlier ones.

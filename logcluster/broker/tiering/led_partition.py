@@ -67,8 +67,8 @@ class LedPartition:
             )
 
     def _is_short_of_space(self) -> bool:
-        is_own_short = self._services.replicas.disk_room is not DiskSpaceLevel.PLENTY
-        return is_own_short or self._leadership.state.has_member_short_of_space()
+        is_own_short = self._services.replicas.disk_space_level is not DiskSpaceLevel.PLENTY
+        return is_own_short or self._leadership.state.has_isr_member_low_on_space()
 
     def may_skip_uploaded(self, follower_id: int) -> bool:
         return self._relies_on_store and not self._is_failing and self._services.sharing.is_shared_with(follower_id)

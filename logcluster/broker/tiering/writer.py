@@ -225,7 +225,7 @@ class RemoteWriter:
         if active is not None and active.base_offset < segments[-1].next_offset:
             probe("tiering.upload.active_segment")
             # Otherwise, a short local retention would turn every few records into an object.
-            interval_ms = self._services.replicas.settings.upkeep.retention_check_interval_ms
+            interval_ms = self._services.replicas.settings.maintenance.retention_check_interval_ms
             self._next_active_upload_ms = self._clock.monotonic_ms() + interval_ms
 
     # -- retention ---------------------------------------------------------------------------------------------------

@@ -47,7 +47,7 @@ class Restart:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AskAgain:
+class Resubscribe:
     """Subscribe again without any change, because the response is outdated."""
 
 
@@ -59,7 +59,7 @@ class Refuse:
     holds_leader_log: bool
 
 
-FollowerDecision = Truncate | Restart | AskAgain | Refuse
+FollowerDecision = Truncate | Restart | Resubscribe | Refuse
 
 
 class FollowerState:
@@ -104,7 +104,7 @@ class FollowerState:
             return Restart(offset=leader_end.end_offset)
         if offset >= log_end_offset:
             probe("replication.follower.divergence_overtaken")
-            return AskAgain()
+            return Resubscribe()
         probe("replication.follower.truncated_by_diverging_epoch")
         return self._truncate(offset)
 
@@ -118,7 +118,7 @@ class FollowerState:
         if log_end_offset <= leader_log_start_offset:
             probe("replication.follower.restarted_at_leader_start")
             return Restart(offset=leader_log_start_offset)
-        return AskAgain()
+        return Resubscribe()
 
     def guard(
         self,

@@ -26,6 +26,7 @@ class ReplicaProgress:
         "broker_epoch",
         "broker_id",
         "deleted_offset",
+        "disk_space",
         "is_copying",
         "is_subscribed",
         "last_caught_up_ms",
@@ -34,7 +35,6 @@ class ReplicaProgress:
         "mark_ms",
         "mark_offset",
         "reported_offset",
-        "room",
     )
 
     def __init__(self, broker_id: int, *, last_caught_up_ms: int | None, mark_offset: int, now_ms: int) -> None:
@@ -45,7 +45,7 @@ class ReplicaProgress:
         """Whether it reports now; one that does not is not in sync just because nothing is written."""
         self.is_copying = False
         """Whether a move is still copying the log to it. It neither joins the ISR nor is waited for until then."""
-        self.room = DiskSpaceLevel.PLENTY
+        self.disk_space = DiskSpaceLevel.PLENTY
         """On its disk, as it last said."""
         self.reported_offset = 0
         self.log_end_offset = 0

@@ -77,7 +77,7 @@ class LeaderState:
         "deleted_offset",
         "epoch_start_offset",
         "has_full_member",
-        "has_outsiders",
+        "has_out_of_sync_replicas",
         "high_watermark",
         "in_sync_replicas",
         "is_recovering",
@@ -133,7 +133,7 @@ class LeaderState:
         self._remotes: dict[int, ReplicaProgress] = {}
         self._in_sync_remotes: tuple[ReplicaProgress, ...] = ()
         self._outsiders: tuple[ReplicaProgress, ...] = ()
-        self.has_outsiders = False
+        self.has_out_of_sync_replicas = False
         """Whether any replica is outside the maximal in-sync set."""
         self._is_any_short_of_room = False
         self.has_full_member = False
@@ -175,7 +175,7 @@ class LeaderState:
             NotEnoughReplicas: the in-sync set is below the minimum; nothing was written.
             DiskFull: as many replicas as are missing have no room for the records; nothing was written.
         """
-        full = [remote.broker_id for remote in self._remotes.values() if remote.room is DiskSpaceLevel.NONE]
+        full = [remote.broker_id for remote in self._remotes.values() if remote.disk_space is DiskSpaceLevel.NONE]
         taking = [member for member in self.in_sync_replicas if member not in full]
         if len(taking) < self.effective_min_in_sync_replicas <= len({*self.in_sync_replicas, *full}):
             probe("replication.append.refused_for_full_followers")
@@ -188,22 +188,24 @@ class LeaderState:
 
     def check_members_not_full(self) -> None:
         """Raise `DiskFull` if full disks leave fewer members than a commit needs; nothing was written."""
-        full = [remote.broker_id for remote in self._in_sync_remotes if remote.room >= DiskSpaceLevel.FULL]
+        full = [remote.broker_id for remote in self._in_sync_remotes if remote.disk_space >= DiskSpaceLevel.FULL]
         if full and len(self.in_sync_replicas) - len(full) < self.effective_min_in_sync_replicas:
             raise disk_full(full)
 
-    def has_member_short_of_space(self) -> bool:
+    def has_isr_member_low_on_space(self) -> bool:
         """Whether the disk of a follower that commits wait for is full, or nearly so."""
-        return any(remote.room is not DiskSpaceLevel.PLENTY for remote in self._in_sync_remotes)
+        return any(remote.disk_space is not DiskSpaceLevel.PLENTY for remote in self._in_sync_remotes)
 
-    def has_any_follower_short_of_room(self) -> bool:
+    def has_follower_low_on_space(self) -> bool:
         """Whether a follower's disk is short of space, whether it is in sync or not."""
         return self._is_any_short_of_room
 
-    def has_successor_with_room(self) -> bool:
+    def has_successor_with_space(self) -> bool:
         """Could another in-sync replica lead and take what this one has no room for?"""
         return any(
-            remote.room < DiskSpaceLevel.FULL and remote.is_subscribed and remote.broker_id in self.in_sync_replicas
+            remote.disk_space < DiskSpaceLevel.FULL
+            and remote.is_subscribed
+            and remote.broker_id in self.in_sync_replicas
             for remote in self._remotes.values()
         )
 
@@ -334,7 +336,7 @@ class LeaderState:
         if remote is not None:
             remote.deleted_offset = max(remote.deleted_offset, offset)
 
-    def on_replica_gone(self, broker_id: int, now_ms: int) -> None:
+    def on_replica_unsubscribed(self, broker_id: int, now_ms: int) -> None:
         """The subscription of a replica ended: what it holds still counts, but its lag time runs from here on."""
         remote = self._remotes.get(broker_id)
         if remote is None:
@@ -345,11 +347,11 @@ class LeaderState:
             probe("replication.follower.gone")
         remote.is_subscribed = False
 
-    def on_replica_room(self, broker_id: int, room: DiskSpaceLevel) -> None:
+    def on_replica_disk_space(self, broker_id: int, disk_space: DiskSpaceLevel) -> None:
         """A follower said what its disk has room for; one that takes no data is in sync while there is none for it."""
         remote = self._remotes.get(broker_id)
         if remote is not None:
-            remote.room = room
+            remote.disk_space = disk_space
             self._derive_sets()
 
     def set_copying(self, broker_id: int, *, is_copying: bool) -> None:
@@ -399,7 +401,7 @@ class LeaderState:
     def _is_in_time(self, remote: ReplicaProgress, now_ms: int) -> bool:
         if remote.is_subscribed and remote.reported_offset >= self.log_end_offset:
             return True
-        if remote.room is DiskSpaceLevel.NONE:
+        if remote.disk_space is DiskSpaceLevel.NONE:
             return False
         caught_up_ms = remote.last_caught_up_ms
         return caught_up_ms is not None and now_ms - caught_up_ms <= self.replica_lag_time_ms_max
@@ -420,7 +422,7 @@ class LeaderState:
             and remote.is_subscribed
             and not remote.is_copying
             and self._is_eligible(remote)
-            and (remote.room is not DiskSpaceLevel.NONE or remote.reported_offset >= self.log_end_offset)
+            and (remote.disk_space is not DiskSpaceLevel.NONE or remote.reported_offset >= self.log_end_offset)
         )
 
     # -- the in-sync set -----------------------------------------------------------------------------------------
@@ -450,7 +452,7 @@ class LeaderState:
             return self._begin(ProposalKind.RECOVERED, self.in_sync_replicas)
         return None
 
-    def wants_change(self, now_ms: int) -> bool:
+    def needs_isr_change(self, now_ms: int) -> bool:
         """Whether `propose` may find something to change; cheap, for the periodic check of all led partitions."""
         if self._pending is not None:
             return False
@@ -459,9 +461,9 @@ class LeaderState:
         for remote in self._in_sync_remotes:
             if not self._is_in_time(remote, now_ms):
                 return True
-        return self.is_recovering or (self.has_outsiders and self.has_newcomer())
+        return self.is_recovering or (self.has_out_of_sync_replicas and self.can_expand_isr())
 
-    def has_newcomer(self) -> bool:
+    def can_expand_isr(self) -> bool:
         """Whether `propose` would expand now; asked after each report of an outsider."""
         return self._pending is None and any(self._may_join(remote) for remote in self._outsiders)
 
@@ -593,9 +595,11 @@ class LeaderState:
             members.update(dict.fromkeys(self._doubtful))
         self._in_sync_remotes = tuple(remote for key, remote in self._remotes.items() if key in members)
         self._outsiders = tuple(remote for key, remote in self._remotes.items() if key not in members)
-        self.has_outsiders = bool(self._outsiders)
-        self._is_any_short_of_room = any(remote.room is not DiskSpaceLevel.PLENTY for remote in self._remotes.values())
-        self.has_full_member = any(remote.room is DiskSpaceLevel.NONE for remote in self._in_sync_remotes)
+        self.has_out_of_sync_replicas = bool(self._outsiders)
+        self._is_any_short_of_room = any(
+            remote.disk_space is not DiskSpaceLevel.PLENTY for remote in self._remotes.values()
+        )
+        self.has_full_member = any(remote.disk_space is DiskSpaceLevel.NONE for remote in self._in_sync_remotes)
 
     # -- self-check ----------------------------------------------------------------------------------------------
 

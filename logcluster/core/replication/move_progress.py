@@ -108,7 +108,7 @@ class MoveMeter:
             shared: the traffic of all moves with the same throttle that this broker leads.
         """
         lagging = [leader.remotes[member] for member in self._lagging(leader) if member in leader.remotes]
-        if full := [remote.broker_id for remote in lagging if remote.room is DiskSpaceLevel.NONE]:
+        if full := [remote.broker_id for remote in lagging if remote.disk_space is DiskSpaceLevel.NONE]:
             return f"no disk space is left on {name_brokers(full)}"
         if not lagging or now_ms - self._started_ms < WARM_UP_MS:
             return ""

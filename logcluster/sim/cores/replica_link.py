@@ -18,7 +18,7 @@ from logcluster.api.replication_service import ReplicationServicer
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
-from logcluster.wire.replica_messages import PartitionNews, Reports, read_request, read_response
+from logcluster.wire.replica_messages import PartitionUpdate, Reports, read_request, read_response
 
 if TYPE_CHECKING:
     from logcluster.sim.cores.process_loop import ProcessLoop
@@ -108,7 +108,7 @@ class StreamEnd[Message]:
         return StopAsyncIteration()
 
 
-class FollowerEnd(StreamEnd[pb.ReplicateResponse | list[PartitionNews]]):
+class FollowerEnd(StreamEnd[pb.ReplicateResponse | list[PartitionUpdate]]):
     """The follower's end of the stream."""
 
     def __init__(self, link: ReplicaLink, loop: ProcessLoop) -> None:

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from logcluster.api.controller_service import ControllerServicer
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.replication.leadership import Leadership
+from logcluster.broker.replication.maintenance import MaintenanceSettings
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
 from logcluster.broker.replication.role import Role
-from logcluster.broker.replication.upkeep import UpkeepSettings
 from logcluster.core.controller.requests import AlterPartitions, Request, Response
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.replication.leader import LeaderState
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 LOG_DIRECTORY: Final = "/log"
 LOG_CONFIG: Final = LogConfig(segment_batches_max=7)
 """A segment begins after so few batches, and with it a producer snapshot."""
-UPKEEP: Final = UpkeepSettings(in_sync_check_interval_ms=60, checkpoint_interval_ms=200)
+MAINTENANCE: Final = MaintenanceSettings(in_sync_check_interval_ms=60, checkpoint_interval_ms=200)
 PRODUCE_TIMEOUT_MS: Final = 1_000
 BATCH_SIZE_BYTES_MAX: Final = 1 << 20
 
@@ -115,7 +115,7 @@ class SimBroker:
                 cluster_id=CLUSTER_ID,
                 replica_lag_time_ms_max=world.options.lag_time_ms_max,
                 flush_workers_max=1,
-                upkeep=UPKEEP,
+                maintenance=MAINTENANCE,
             ),
             log_manager=log_manager,
             clock=clock,

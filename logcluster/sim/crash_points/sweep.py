@@ -11,7 +11,7 @@ from dataclasses import asdict
 from typing import Any, Final
 from unittest.mock import patch
 
-from logcluster.broker.replication import upkeep
+from logcluster.broker.replication import maintenance
 from logcluster.runtime.failpoints import CrashNow
 from logcluster.sim import ablations
 from logcluster.sim.crash_points.branching import BranchDied, Branches
@@ -57,7 +57,7 @@ class _Run:
         with (
             closing(cluster),
             captured(cluster.world) as log,
-            patch.object(upkeep, "TRASH_DELAY_MS", TRASH_DELAY_MS),
+            patch.object(maintenance, "TRASH_DELAY_MS", TRASH_DELAY_MS),
             lowered_limits(TIERING_LIMITS),
         ):
             drive(cluster.world, phases, cluster.findings)

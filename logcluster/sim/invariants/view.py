@@ -85,7 +85,7 @@ def hosted_partitions(node: Node) -> Mapping[PartitionKey, Partition]:
 def is_awaiting_deletion(node: Node, partition: Partition) -> bool:
     """Whether a replica is hidden from requests for its topic's name, and queued for deletion in a later turn."""
     by_index = node.replicas.hosted._by_topic.get(partition.topic, {})
-    return ("removed", partition.topic_id) in node.replicas._roles._later and partition not in by_index.values()
+    return ("removed", partition.topic_id) in node.replicas._roles._deferred_work and partition not in by_index.values()
 
 
 def raft_state(node: Node) -> ReplicaState | None:

@@ -160,19 +160,19 @@ def test_a_standby_topic_is_compacted():
 
 
 def test_a_new_leader_is_read_only_even_if_it_is_behind_with_settings(monkeypatch):
-    work = RoleChanges._work
+    work = RoleChanges._apply_pending
 
     def only_roles(self):
-        waiting, self._later = self._later, _Postponed(self._later)
+        waiting, self._deferred_work = self._deferred_work, _Postponed(self._deferred_work)
         work(self)
-        self._later = waiting
+        self._deferred_work = waiting
 
     async def script(world, client):
         await send(client, "t", [b"own"])
         leader = world.nodes[(await client.admin.describe_topic("t")).partitions[0].leader_id]
         with monkeypatch.context() as patch:
-            patch.setattr(RoleChanges, "_work", only_roles)
-            patch.setattr(RoleChanges, "_has_work", property(lambda self: bool(self._due)))
+            patch.setattr(RoleChanges, "_apply_pending", only_roles)
+            patch.setattr(RoleChanges, "_has_work", property(lambda self: bool(self._pending)))
             await demote(world, client, "t")
             await leader.stop()
             with pytest.raises(errors.TopicReadOnly):

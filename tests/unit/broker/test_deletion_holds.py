@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from logcluster.broker.replication.holds import HOLD_MS, HOLDS_MAX, DeletionHolds
-from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
+from logcluster.broker.replication.maintenance import MaintenanceSettings, ReplicaMaintenance
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import InvalidRequest, Overloaded
 from logcluster.model.ids import TopicId, TopicIdPartition
@@ -44,8 +44,8 @@ def test_a_hold_yields_to_a_filling_disk(room: DiskSpaceLevel, expected: int) ->
     fake: Any = SimpleNamespace(
         space=SimpleNamespace(room=room), monotonic_ms=lambda: 0, log_start_offset=0, topic_id_partition=HELD
     )
-    upkeep = ReplicaUpkeep(
-        fake, UpkeepSettings(), log_manager=fake, flusher=fake, isr_updates=fake, clock=fake, disk=fake
+    maintenance = ReplicaMaintenance(
+        fake, MaintenanceSettings(), log_manager=fake, flusher=fake, isr_updates=fake, clock=fake, disk=fake
     )
-    upkeep.holds.put(bytes(16), None, 0)
-    assert upkeep.unheld_offset(fake, 9) == expected
+    maintenance.holds.put(bytes(16), None, 0)
+    assert maintenance.unheld_offset(fake, 9) == expected

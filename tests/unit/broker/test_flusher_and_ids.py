@@ -12,8 +12,8 @@ from support.broker.partitions import SETTINGS, FakeHost, append, make_log, regi
 
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.replication.flusher import GROUP_MAX, Flusher
+from logcluster.broker.replication.maintenance import EPOCHS_PER_TURN, MaintenanceSettings, ReplicaMaintenance
 from logcluster.broker.replication.partition import Partition
-from logcluster.broker.replication.upkeep import EPOCHS_PER_TURN, ReplicaUpkeep, UpkeepSettings
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import LogClusterError, NotController
@@ -302,15 +302,15 @@ async def test_few_epochs_are_written_while_many_logs_wait() -> None:
     disk = HeldDisk()
     flusher = Flusher(disk, on_failure=pytest.fail, workers_max=1)
     unused: Any = None
-    upkeep = ReplicaUpkeep(
-        unused, UpkeepSettings(), log_manager=unused, flusher=flusher, isr_updates=unused, clock=unused, disk=disk
+    maintenance = ReplicaMaintenance(
+        unused, MaintenanceSettings(), log_manager=unused, flusher=flusher, isr_updates=unused, clock=unused, disk=disk
     )
     partitions = [make(flusher)[0] for _ in range(GROUP_MAX + 1)]
     for partition in partitions:
         append(partition, b"a")
-    upkeep._held_back = list(partitions)
-    upkeep._write_epochs()
-    assert len(upkeep._held_back) == len(partitions) - 1, "slowly, but not never"
+    maintenance._unwritten_epochs = list(partitions)
+    maintenance._write_epochs()
+    assert len(maintenance._unwritten_epochs) == len(partitions) - 1, "slowly, but not never"
     flusher.forget(partitions[0])
-    upkeep._write_epochs()
-    assert len(upkeep._held_back) == len(partitions) - 1 - EPOCHS_PER_TURN
+    maintenance._write_epochs()
+    assert len(maintenance._unwritten_epochs) == len(partitions) - 1 - EPOCHS_PER_TURN

@@ -87,9 +87,9 @@ async def test_a_new_stream_subscribes_only_after_the_truncation(host):
     following.truncate_to(10)
     await host.settle()
     stream._reset()
-    assert not stream._request([], 0).subscribe
+    assert not stream._build_request([], 0).subscribe
     await release(host)
-    assert [one.fetch_offset for one in stream._request([], 0).subscribe] == [10]
+    assert [one.fetch_offset for one in stream._build_request([], 0).subscribe] == [10]
 
 
 @pytest.mark.fails_without("deletion-after-truncation")

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from logcluster.broker.replication.maintenance import MaintenanceSettings, ReplicaMaintenance
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.producer_recovery import load_producers
-from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.in_sync import LeaderSettings
@@ -50,7 +50,7 @@ class FakeClock:
 
 
 class Replica:
-    """One partition, and the upkeep that looks after it."""
+    """One partition, and the maintenance that looks after it."""
 
     def __init__(self) -> None:
         self.clock = FakeClock()
@@ -75,8 +75,8 @@ class Replica:
         rest: Any = {
             "log_manager": SimpleNamespace(collect_trash=list), "flusher": None, "isr_updates": None, "disk": None
         }  # fmt: skip
-        settings = UpkeepSettings(producer_expiration_ms=EXPIRATION_MS)
-        self._upkeep = ReplicaUpkeep(hosted, settings, clock=self.clock, **rest)
+        settings = MaintenanceSettings(producer_expiration_ms=EXPIRATION_MS)
+        self._maintenance = ReplicaMaintenance(hosted, settings, clock=self.clock, **rest)
         self._next_sequence = 0
 
     def lead(self) -> None:
@@ -109,7 +109,7 @@ class Replica:
 
     def knows_producer(self) -> bool:
         with pytest.raises(StopIteration):  # with one partition it never waits
-            self._upkeep.apply_retention(self.clock.monotonic_ms()).send(None)
+            self._maintenance.apply_retention(self.clock.monotonic_ms()).send(None)
         return self.partition.producers.get(PRODUCER_ID) is not None
 
 

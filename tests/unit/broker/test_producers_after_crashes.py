@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 from support.broker.partitions import SETTINGS, FakeStream, flush, make_log, make_partition, registration
 
+from logcluster.broker.replication.maintenance import MaintenanceSettings, ReplicaMaintenance
 from logcluster.broker.replication.producer_recovery import load_producers
-from logcluster.broker.replication.upkeep import ReplicaUpkeep, UpkeepSettings
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.record.batch import stamp
@@ -65,18 +65,18 @@ async def apply_retention(partition):
     async def run(work):
         return work()
 
-    upkeep = ReplicaUpkeep(
+    maintenance = ReplicaMaintenance(
         SimpleNamespace(by_id={partition.topic_id_partition: partition}),
-        UpkeepSettings(),
+        MaintenanceSettings(),
         log_manager=SimpleNamespace(space=SimpleNamespace(room=DiskSpaceLevel.PLENTY)),
         flusher=None,
         isr_updates=None,
         clock=partition.replica.clock,
         disk=SimpleNamespace(run=run),
     )
-    upkeep.apply_retention_to(partition, wall_ms=10)
-    await upkeep._delete_trimmed()
-    assert not upkeep._trimmed
+    maintenance.apply_retention_to(partition, wall_ms=10)
+    await maintenance._delete_trimmed()
+    assert not maintenance._trimmed
 
 
 @pytest.mark.parametrize("start_offset", [1, 2], ids=["a closed segment", "all segments"])

@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from support.broker.coordinator_bench import TOPIC_ID, GatedDisk, Roles, in_virtual_time, make_partition
 
 from logcluster.broker.replication.feed import (
+    DEFERRED_SEND_MS,
     HIGH_WATERMARK_DELAY_MS,
     HIGH_WATERMARK_DELAY_MS_MAX,
-    PATIENCE_MS,
     ReplicaFeed,
 )
 from logcluster.broker.replication.partition import Partition
@@ -73,9 +73,9 @@ class Follower:
         subscribe = pb.PartitionSubscribe(handle=handle, topic_id=TOPIC_ID, leader_epoch=0)
         await self.feed.take(pb.ReplicateRequest(subscribe=[subscribe], credit_bytes=1 << 20))
 
-    def append(self, *, is_patient: bool = False) -> None:
+    def append(self, *, defers_send: bool = False) -> None:
         batch = build_batch([(5, None, b"x", [])])
-        self.partition.require_leader().write_all([(batch, read_header(batch))], is_patient=is_patient)
+        self.partition.require_leader().write_all([(batch, read_header(batch))], defers_send=defers_send)
 
     async def report(self, offset: int, handle: int = HANDLE) -> None:
         report = pb.ProgressReport(handle=handle, reported_offset=offset, log_end_offset=offset)
@@ -124,17 +124,17 @@ async def test_a_patient_batch_goes_out_with_the_next_one_or_alone_after_a_while
     await follower.subscribe()
     await follower.clock.sleep_ms(1)
     follower.take()
-    follower.append(is_patient=True)
-    await follower.clock.sleep_ms(PATIENCE_MS - 1)
+    follower.append(defers_send=True)
+    await follower.clock.sleep_ms(DEFERRED_SEND_MS - 1)
     assert follower.take() == []
     follower.append()
     await follower.clock.sleep_ms(0)
     await follower.clock.sleep_ms(0)
     assert follower.take() == [(True, 0)], "both"
-    await follower.clock.sleep_ms(10 * PATIENCE_MS)
+    await follower.clock.sleep_ms(10 * DEFERRED_SEND_MS)
     assert follower.take() == []
-    follower.append(is_patient=True)
-    await follower.clock.sleep_ms(PATIENCE_MS + 1)
+    follower.append(defers_send=True)
+    await follower.clock.sleep_ms(DEFERRED_SEND_MS + 1)
     assert follower.take() == [(True, 0)]
     follower.feed.close()
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from logcluster.broker.replication.due_roles import DueRoles
 from logcluster.broker.replication.feed import PARTITIONS_PER_MESSAGE_MAX
+from logcluster.broker.replication.pending_roles import PendingRoles
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.metadata.records import (
@@ -65,10 +65,10 @@ class Host:
             controller=SilentController(),
             broker_epoch=lambda: 7,
             on_failure=lambda _: None,
-            on_failed_replicas=self.on_news,
+            on_failed_replicas=self.on_change,
         )
 
-    def on_news(self) -> None:
+    def on_change(self) -> None:
         self.news += 1
 
     def commit(self, records: Iterable[MetadataRecord]) -> None:
@@ -134,7 +134,7 @@ def moved(topic_id: TopicId, count: int, *, leader_id: int = 1, epoch: int = 1) 
 async def test_a_few_dozen_roles_are_taken_at_once(host: Host) -> None:
     host.commit(created("few", OLD, 48))
     assert host.count_led() == 48
-    assert host.manager.taken_image is host.image
+    assert host.manager.applied_image is host.image
 
 
 async def test_many_roles_take_many_turns(host: Host) -> None:
@@ -172,10 +172,10 @@ async def test_the_position_told_to_the_controller_waits_for_the_roles(host: Hos
     before = host.image
     host.commit(created("many", OLD, MANY))
     assert host.manager.image is host.image
-    assert host.manager.taken_image is before
+    assert host.manager.applied_image is before
     assert host.news == 0
     await host.turns(host.count_led)
-    assert host.manager.taken_image is host.image
+    assert host.manager.applied_image is host.image
     assert host.news == 1, "who waits for this broker hears of it at once"
 
 
@@ -248,7 +248,7 @@ async def test_metadata_that_comes_while_the_logs_are_closed_changes_nothing(hos
 
 
 def test_the_newest_registration_counts_and_leaders_come_first() -> None:
-    due = DueRoles(broker_id=1)
+    due = PendingRoles(broker_id=1)
 
     def registration(index: int, leader_id: int, epoch: int) -> PartitionRegistration:
         return PartitionRegistration(

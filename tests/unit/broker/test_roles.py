@@ -125,7 +125,7 @@ async def test_an_answer_of_the_controller_commits_nothing_for_a_leadership_that
             )
             return pb.AlterPartitionsResponse(partitions=[result])
 
-    leadership.state.on_replica_gone(2, 0)
+    leadership.state.on_replica_unsubscribed(2, 0)
     leadership.state.replica_lag_time_ms_max = -1
     updates = IsrUpdates(Controller(), broker_id=1, broker_epoch=lambda: 11, clock=LeapingClock())
     async with TaskScope("test") as scope:

@@ -175,7 +175,7 @@ def test_an_answer_without_a_newer_partition_epoch_leaves_the_doubt_and_it_is_as
     duel.leader.check()
     assert duel.leader.maximal_in_sync_replicas == (0, 1, 2)
     assert duel.leader.propose(0) is None
-    assert duel.leader.wants_change(PROPOSAL_BACKOFF_MS)
+    assert duel.leader.needs_isr_change(PROPOSAL_BACKOFF_MS)
     assert duel.leader.propose(PROPOSAL_BACKOFF_MS).kind is ProposalKind.SETTLE
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.core.replication.follower import AskAgain, FollowerState, Refuse, Restart, Truncate
+from logcluster.core.replication.follower import FollowerState, Refuse, Restart, Resubscribe, Truncate
 from logcluster.model.epochs import EpochEnd, LeaderEpochHistory
 from logcluster.model.invariants import InvariantViolation
 
@@ -67,7 +67,7 @@ def test_divergence_before_the_log_start_starts_over() -> None:
     [
         (30, Truncate(offset=20, is_below_high_watermark=False)),
         (3, Restart(offset=10)),
-        (15, AskAgain()),
+        (15, Resubscribe()),
     ],
 )
 def test_out_of_range_is_never_fatal(own_end: int, decision: object) -> None:

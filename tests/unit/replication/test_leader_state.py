@@ -283,9 +283,9 @@ def test_joining_needs_the_high_watermark() -> None:
     report(leader, 2, 10)
     assert leader.high_watermark == 10
     report(leader, 3, 9)
-    assert not leader.has_newcomer()
+    assert not leader.can_expand_isr()
     report(leader, 3, 10)
-    assert leader.has_newcomer()
+    assert leader.can_expand_isr()
 
 
 def test_joining_needs_the_start_of_the_leader_epoch() -> None:
@@ -329,7 +329,7 @@ def test_a_replica_that_stopped_listening_leaves_although_nothing_is_written() -
     leader = make_leader()
     report(leader, 2, 0)
     report(leader, 3, 0)
-    leader.on_replica_gone(3, LAG_MS)
+    leader.on_replica_unsubscribed(3, LAG_MS)
     assert leader.propose(2 * LAG_MS) is None
     assert proposed(leader, now_ms=2 * LAG_MS + 1).members == ((1, 101), (2, 102))
 
@@ -337,7 +337,7 @@ def test_a_replica_that_stopped_listening_leaves_although_nothing_is_written() -
 def test_a_replica_that_stopped_listening_neither_joins_nor_is_waited_for() -> None:
     leader = make_leader(in_sync_replicas=(1, 2))
     report(leader, 3, 0)
-    leader.on_replica_gone(3, 0)
+    leader.on_replica_unsubscribed(3, 0)
     assert leader.propose(0) is None
     append(leader, 10)
     assert report(leader, 2, 10)
@@ -362,7 +362,7 @@ def test_what_a_lost_follower_reported_still_counts() -> None:
     report(leader, 2, 10)
     report(leader, 3, 10)
     leader.on_append(20, 0)
-    leader.on_replica_gone(3, 0)
+    leader.on_replica_unsubscribed(3, 0)
     report(leader, 2, 20)
     assert leader.high_watermark == 10
     leader.check()
@@ -463,7 +463,7 @@ def full_follower(*, log_end_offset: int = 10) -> LeaderState:
     leader = make_leader(log_end_offset=log_end_offset)
     for follower_id in (2, 3):
         report(leader, follower_id, log_end_offset)
-    leader.on_replica_room(3, DiskSpaceLevel.NONE)
+    leader.on_replica_disk_space(3, DiskSpaceLevel.NONE)
     return leader
 
 
@@ -482,35 +482,35 @@ def test_a_full_follower_joins_only_with_everything_and_is_not_waited_for() -> N
     leader = make_leader(in_sync_replicas=(1, 2), log_end_offset=10)
     report(leader, 2, 10)
     append(leader, 12)
-    leader.on_replica_room(3, DiskSpaceLevel.NONE)
+    leader.on_replica_disk_space(3, DiskSpaceLevel.NONE)
     report(leader, 3, 10)
-    assert not leader.has_newcomer()
+    assert not leader.can_expand_isr()
     report(leader, 2, 12)
     assert leader.high_watermark == 12
     report(leader, 3, 12)
-    assert leader.has_newcomer()
+    assert leader.can_expand_isr()
 
 
 def test_an_append_is_refused_when_those_with_room_are_too_few() -> None:
     leader = full_follower()
     leader.check_can_commit()
-    leader.on_replica_room(2, DiskSpaceLevel.NONE)
+    leader.on_replica_disk_space(2, DiskSpaceLevel.NONE)
     with pytest.raises(DiskFull, match="the disks of brokers 2, 3 are full"):
         leader.check_can_commit()
     leader = make_leader(in_sync_replicas=(1,), log_end_offset=10)
     with pytest.raises(NotEnoughReplicas):
         leader.check_can_commit()
-    leader.on_replica_room(3, DiskSpaceLevel.NONE)
+    leader.on_replica_disk_space(3, DiskSpaceLevel.NONE)
     with pytest.raises(DiskFull, match="the disk of broker 3 is full"):
         leader.check_can_commit()
 
 
 def test_a_successor_is_in_sync_and_takes_records_of_producers() -> None:
     leader = full_follower()
-    assert leader.has_successor_with_room()
-    leader.on_replica_room(2, DiskSpaceLevel.FULL)
-    assert not leader.has_successor_with_room()
-    leader.on_replica_room(2, DiskSpaceLevel.SHORT)
-    assert leader.has_successor_with_room()
-    leader.on_replica_gone(2, 0)
-    assert not leader.has_successor_with_room()
+    assert leader.has_successor_with_space()
+    leader.on_replica_disk_space(2, DiskSpaceLevel.FULL)
+    assert not leader.has_successor_with_space()
+    leader.on_replica_disk_space(2, DiskSpaceLevel.SHORT)
+    assert leader.has_successor_with_space()
+    leader.on_replica_unsubscribed(2, 0)
+    assert not leader.has_successor_with_space()

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from logcluster.broker.replication.upkeep import ReplicaUpkeep
+from logcluster.broker.replication.maintenance import ReplicaMaintenance
 from logcluster.core.replication.producer_budget import (
     ENTRY_BYTES,
     IDLE_MS_MIN,
@@ -121,7 +121,9 @@ def test_producers_that_a_restart_has_loaded_do_not_keep_new_ones_out():
 async def test_producers_do_not_expire_early_while_their_partition_has_no_leader(leader_id, count):
     broker = Broker()
     broker.write("ann", range(9))
-    upkeep = SimpleNamespace(_hosted=[SimpleNamespace(producers=broker.states, leader_id=leader_id, high_watermark=9)])
+    maintenance = SimpleNamespace(
+        _hosted=[SimpleNamespace(producers=broker.states, leader_id=leader_id, high_watermark=9)]
+    )
     for _ in range(2):
-        await ReplicaUpkeep._sweep_producers(upkeep, broker.budget, LATER_MS)
+        await ReplicaMaintenance._sweep_producers(maintenance, broker.budget, LATER_MS)
     assert len(broker.states) == count

@@ -81,7 +81,7 @@ def test_a_follower_outside_the_isr_is_not_chosen_although_it_has_the_offset():
 
 def test_a_follower_that_stopped_replicating_is_not_chosen():
     leader = make_leader()
-    leader.on_replica_gone(2, now_ms=0)
+    leader.on_replica_unsubscribed(2, now_ms=0)
     assert select(leader) == 3
 
 

@@ -121,7 +121,7 @@ def test_the_only_replica_stays_in_service_and_its_damage_is_remembered() -> Non
             async with client.producer() as producer:
                 assert (await producer.send("orders", b"more")).offset == 10
             await client.admin.alter_topic("orders", {"retention.bytes": "1"})
-        await broker.machine.node.replicas._upkeep.apply_retention(0)
+        await broker.machine.node.replicas._maintenance.apply_retention(0)
         await broker.until(lambda: not broker.scrub.repairs.damaged)
         assert broker.scrub.repairs.repaired_count == 0
 

@@ -35,7 +35,7 @@ class FinishedDeletion:
 
     Args:
         on_deleted: called when the log start has moved.
-        unheld_offset: see `ReplicaUpkeep.unheld_offset`.
+        unheld_offset: see `ReplicaMaintenance.unheld_offset`.
 
     Attributes:
         next_ms: when `run` is due, by the monotonic clock.

@@ -36,7 +36,7 @@ class SupervisorHost(Protocol):
         """The log start has moved."""
 
     def unheld_offset(self, replica: Replica, offset: int) -> int:
-        """See `ReplicaUpkeep.unheld_offset`."""
+        """See `ReplicaMaintenance.unheld_offset`."""
 
 
 class Supervisor:

@@ -27,7 +27,7 @@ class Supervisors:
 
     Args:
         on_deleted: called with a partition whose log start has moved.
-        unheld_offset: see `ReplicaUpkeep.unheld_offset`.
+        unheld_offset: see `ReplicaMaintenance.unheld_offset`.
     """
 
     def __init__(

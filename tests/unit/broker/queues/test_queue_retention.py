@@ -19,7 +19,7 @@ from logcluster.runtime.scope import TaskScope
 
 
 class Retention:
-    """Deletes records of the bench's partition, as the upkeep of replicas does."""
+    """Deletes records of the bench's partition, as the maintenance of replicas does."""
 
     def __init__(self, bench: QueueBroker, scope: TaskScope, *, has_queues: bool = True) -> None:
         self.bench = bench

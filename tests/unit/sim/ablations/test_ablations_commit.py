@@ -147,7 +147,7 @@ def test_isr_shrink_after_commit() -> None:
     def is_kept() -> bool:
         leader = make_leader()
         report(leader, 3, 0, now_ms=0)
-        leader.on_replica_gone(3, 0)
+        leader.on_replica_unsubscribed(3, 0)
         leader.on_append(5, 0)
         now_ms = LAG_MS + 1
         report(leader, 2, 5, now_ms=now_ms)
@@ -168,7 +168,7 @@ def is_newcomer(reported: int) -> bool:
     """The leader began with 10 records and knows that 4 of them are committed."""
     leader = make_leader(in_sync=(1, 2), log_end_offset=10, high_watermark=4)
     report(leader, 3, reported, now_ms=0)
-    return leader.has_newcomer()
+    return leader.can_expand_isr()
 
 
 def test_isr_join_caught_up() -> None:
@@ -191,7 +191,7 @@ def test_progress_per_process() -> None:
     def is_kept_by_the_leader() -> bool:
         leader = make_leader(in_sync=(1, 2))
         report(leader, 3, 0, now_ms=0, broker_epoch=12)
-        return not leader.has_newcomer()
+        return not leader.can_expand_isr()
 
     def is_forgotten() -> bool:
         """Broker 3 held everything, and comes back with an empty disk."""

@@ -240,7 +240,7 @@ def test_full_follower_leaves() -> None:
         leader = make_leader()
         for follower_id in (2, 3):
             report(leader, follower_id, 0, now_ms=0)
-        leader.on_replica_room(3, DiskSpaceLevel.NONE)
+        leader.on_replica_disk_space(3, DiskSpaceLevel.NONE)
         leader.on_append(1, 0)
         return leader.propose(0) is not None
 

@@ -12,7 +12,7 @@ from logcluster.model.ids import TopicIdPartition
 from logcluster.model.probes import probe
 
 
-class DueRoles:
+class PendingRoles:
     """The pending role changes of one broker, in order of urgency.
 
     Producers wait for partitions that lost their leader, so those come first: the ones that this broker now leads, then

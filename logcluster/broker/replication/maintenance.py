@@ -66,7 +66,7 @@ APPEND_TIMES_BYTES_PER_MS: Final = 100
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class UpkeepSettings:
+class MaintenanceSettings:
     """The intervals of the maintenance tasks, in milliseconds."""
 
     in_sync_check_interval_ms: int = 500
@@ -75,21 +75,21 @@ class UpkeepSettings:
     producer_expiration_ms: int = 24 * 60 * 60 * 1000
 
 
-class ReplicaUpkeep:
+class ReplicaMaintenance:
     """The periodic work on the hosted partitions. Call `run` and `run_checkpoints` in a task scope.
 
     Attributes:
         release: given the offset below which retention wants to delete a partition's records, returns the offset below
             which it may do so now. It is not consulted while the disk is full.
         may_delete: see `ReplicaManager.delete_only_while`.
-        make_room: see `ReplicaManager.watch_short_disk`.
+        make_room: see `ReplicaManager.watch_low_disk_space`.
         read_offset: see `ReplicaManager.keep_unread`.
     """
 
     def __init__(
         self,
         hosted: HostedPartitions,
-        settings: UpkeepSettings,
+        settings: MaintenanceSettings,
         *,
         log_manager: LogManager,
         flusher: Flusher,
@@ -113,7 +113,7 @@ class ReplicaUpkeep:
         self._disk = disk
         self._waiting: dict[Leadership, None] = {}
         self._unchecked: list[Leadership] = []
-        self._held_back: list[Partition] = []
+        self._unwritten_epochs: list[Partition] = []
         self._trimmed: dict[TopicIdPartition, None] = {}
         self._checkpoints_due = 0
         self._checkpointing = asyncio.Lock()
@@ -171,7 +171,7 @@ class ReplicaUpkeep:
                 self._write_epochs()
             if self._trimmed:
                 await self._delete_trimmed()
-            await self.look_at_space(now_ms)
+            await self.check_disk_space(now_ms)
             if self._trash and self._trash[-1][0] == AT_ONCE:
                 await self._empty_trash(now_ms)
             if now_ms >= next_in_sync_ms:
@@ -260,10 +260,10 @@ class ReplicaUpkeep:
 
     def _write_epochs(self) -> None:
         """Have the leader epochs written that the checkpoint waits for; nobody else does, so a few at a time."""
-        count = 1 if self._flusher.has_many_waiting else EPOCHS_PER_TURN
-        for partition in self._held_back[:count]:
+        count = 1 if self._flusher.has_backlog else EPOCHS_PER_TURN
+        for partition in self._unwritten_epochs[:count]:
             self._flusher.write_epochs(partition)
-        del self._held_back[:count]
+        del self._unwritten_epochs[:count]
 
     async def _delete_trimmed(self) -> None:
         for key in list(islice(self._trimmed, TRIMMED_PER_TURN)):
@@ -291,7 +291,7 @@ class ReplicaUpkeep:
         if replica.is_tiered:  # a minute of uploaded segments could be many times the local retention
             self._trash.append((AT_ONCE, log.take_trash()))
 
-    async def look_at_space(self, now_ms: int) -> None:
+    async def check_disk_space(self, now_ms: int) -> None:
         """Find out whether the disk has room, and make some when it is short."""
         space = self._log_manager.space
         if self._log_manager.failure is not None or (
@@ -337,13 +337,13 @@ class ReplicaUpkeep:
             if state.is_recovering:
                 self._isr_updates.request(leadership)
             return
-        if state.has_any_follower_short_of_room():  # it cannot apply retention itself
+        if state.has_follower_low_on_space():  # it cannot apply retention itself
             partition = self._hosted.by_id.get(leadership.replica.topic_id_partition)
             if partition is not None and partition.log.failure is None:
                 self.apply_retention_to(partition, wall_ms=self._clock.now_ms())
-        if state.has_outsiders:
+        if state.has_out_of_sync_replicas:
             leadership.recheck(now_ms)
-        if state.pending is None and state.wants_change(now_ms - allowance_ms):
+        if state.pending is None and state.needs_isr_change(now_ms - allowance_ms):
             self._isr_updates.request(leadership)
 
     async def checkpoint(self) -> None:
@@ -356,7 +356,7 @@ class ReplicaUpkeep:
         held_back: list[Partition] = []
         async for hosted in in_turns(list(self._hosted), self._clock):
             held_back.extend(partition for partition in hosted if partition.log.is_held_back)
-        self._held_back = held_back
+        self._unwritten_epochs = held_back
         if held_back:
             self._checkpoints_due = max(1, self._checkpoints_due)  # the next one can promise more
         await self.write_checkpoint()
