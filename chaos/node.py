@@ -43,6 +43,7 @@ from logcluster.model import probes
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 from logcluster.observability import logs
 from logcluster.rpc.grpc_carrier import GrpcServer
 from logcluster.runtime import failpoints, process
@@ -91,6 +92,7 @@ async def serve(config: NodeConfig, ports: HurtPorts) -> None:
     loop = asyncio.get_running_loop()
     node = Node(
         config,
+        COMPONENTS,
         clock=ports.clock,
         filesystem=ports.filesystem,
         open_store=ports.open_store,

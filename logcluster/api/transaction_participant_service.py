@@ -23,7 +23,7 @@ from logcluster.rpc.interceptors import answered_directly_by
 from logcluster.rpc.lane.context import DirectCall
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as pb, transactions_pb2_grpc
 from logcluster.wire.status import error_detail
-from logcluster.wire.transaction_identity import OUTCOME_FROM_MESSAGE
+from logcluster.wire.transaction_identity import OUTCOME_FROM_MESSAGE, identity_from_message
 from logcluster.wire.transaction_records import queue_from_message, refused_batch_from_message
 
 Context = Any
@@ -93,7 +93,7 @@ class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipan
         Cancellation: it may be done.
         """
         await self._offsets.end_offsets(
-            _identity(request)._replace(number=request.number),
+            identity_from_message(request.transaction)._replace(number=request.number),
             _outcome(request),
             request.group,
             timeout_ms=remaining_ms(context),
@@ -111,7 +111,10 @@ class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipan
         Cancellation: it may be done.
         """
         await self._queues.end_transaction(
-            queue_from_message(request.queue), _identity(request), _outcome(request), timeout_ms=remaining_ms(context)
+            queue_from_message(request.queue),
+            identity_from_message(request.transaction),
+            _outcome(request),
+            timeout_ms=remaining_ms(context),
         )
         return pb.EndSettlementsResponse()
 
@@ -121,7 +124,9 @@ class TransactionParticipantServicer(transactions_pb2_grpc.TransactionParticipan
         """See `StoredBatches.has_all`."""
         partition = TopicIdPartition(TopicId(request.partition.topic_id), request.partition.partition)
         batches = list(map(refused_batch_from_message, request.batches))
-        return pb.FindBatchesResponse(has_all=await self._batches.has_all(_identity(request), partition, batches))
+        return pb.FindBatchesResponse(
+            has_all=await self._batches.has_all(identity_from_message(request.transaction), partition, batches)
+        )
 
 
 def _read_markers(request: pb.WriteMarkersRequest) -> tuple[list[tuple[TransactionEnd, TopicIdPartition]], list[int]]:
@@ -160,11 +165,6 @@ def _response(outcomes: Iterable[LogClusterError | None], counts: Sequence[int])
             else:
                 errors.append(error_detail(error))
     return response
-
-
-def _identity(request: pb.EndOffsetsRequest | pb.EndSettlementsRequest | pb.FindBatchesRequest) -> TransactionIdentity:
-    transaction = request.transaction
-    return TransactionIdentity(transaction.transactional_id, transaction.producer_id, transaction.producer_epoch)
 
 
 def _outcome(request: pb.TransactionMarker | pb.EndOffsetsRequest | pb.EndSettlementsRequest) -> Outcome:

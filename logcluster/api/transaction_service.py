@@ -1,4 +1,4 @@
-"""The transaction services: one for producers and tools, and one for brokers.
+"""The transaction service, for producers and tools.
 
 The error of one transactional id is returned in its part of the response. The gRPC status applies to the whole
 call.
@@ -13,7 +13,6 @@ from logcluster.api.prepared_transactions import PreparedTransactionMethods
 from logcluster.broker.coordinators.internal_topic import CoordinatorAddress
 from logcluster.broker.requests.transactions import (
     PreparedRequests,
-    TransactionHost,
     TransactionRequests,
     VisibleTransaction,
     check_id_count,
@@ -22,22 +21,12 @@ from logcluster.core.coordinators.transactions.records import ProducerKey
 from logcluster.core.coordinators.transactions.requests import (
     InitTransactions,
 )
-from logcluster.model.errors import InvalidRequest, LogClusterError
-from logcluster.model.ids import TOPIC_ID_SIZE_BYTES, TopicId, TopicIdPartition
-from logcluster.model.limits import (
-    TRANSACTION_PARTICIPANTS_MAX,
-)
-from logcluster.model.transactions import RefusalReport, ReportRefusals, TransactionIdentity
+from logcluster.model.errors import LogClusterError
 from logcluster.rpc.callers import caller_of
 from logcluster.wire.coverage import coverage_fields
-from logcluster.wire.gen.logcluster.internal.v1 import (
-    transactions_pb2 as internal_pb,
-    transactions_pb2_grpc as internal,
-)
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
 from logcluster.wire.status import error_detail
-from logcluster.wire.transaction_identity import OUTCOME_FROM_MESSAGE
-from logcluster.wire.transaction_records import queue_from_message, refusals_from_message
+from logcluster.wire.transaction_identity import OUTCOME_FROM_MESSAGE, identity_from_message
 
 Context = Any
 """`grpc.aio.ServicerContext`, or the lane's equivalent."""
@@ -97,7 +86,7 @@ class TransactionServicer(PreparedTransactionMethods):
         """Commit or abort. Cancellation: it may be done."""
         following = await self._requests.end(
             caller_of(context),
-            _identity(request.transaction),
+            identity_from_message(request.transaction),
             OUTCOME_FROM_MESSAGE.get(request.outcome),
             continues=request.continues,
             timeout_ms=remaining_ms(context),
@@ -185,53 +174,6 @@ class TransactionServicer(PreparedTransactionMethods):
             caller_of(context), request.transactional_id, epoch, timeout_ms=remaining_ms(context)
         )
         return pb.AbortTransactionResponse()
-
-
-class TransactionCoordinatorServicer(internal.TransactionCoordinatorServiceServicer):
-    """Serves brokers that add a participant to a transaction before they write to it. Lane only."""
-
-    def __init__(self, host: TransactionHost, note_refusals: ReportRefusals) -> None:
-        self._host = host
-        self._note_refusals = note_refusals
-
-    async def AddToTransaction(  # noqa: N802
-        self, request: internal_pb.AddToTransactionRequest, context: Context
-    ) -> internal_pb.AddToTransactionResponse:
-        """Make partitions, groups and queues part of a transaction. Cancellation: they may be part of it."""
-        if len(request.partitions) + len(request.groups) + len(request.queues) > TRANSACTION_PARTICIPANTS_MAX:
-            raise InvalidRequest(
-                f"a transaction may include at most {TRANSACTION_PARTICIPANTS_MAX} partitions, groups and queues"
-            )
-        topic_ids = {item.topic_id for item in request.partitions} | {item.topic_id for item in request.queues}
-        if any(len(topic_id) != TOPIC_ID_SIZE_BYTES for topic_id in topic_ids):
-            raise InvalidRequest("the partitions and queues of a transaction must be identified by topic id")
-        number = await self._host.add(
-            _identity(request.transaction),
-            partitions=[
-                TopicIdPartition(TopicId(partition.topic_id), partition.partition) for partition in request.partitions
-            ],
-            groups=list(request.groups),
-            queues=[queue_from_message(queue) for queue in request.queues],
-            is_announced=request.announced,
-            # Its refusal says more than the caller's own impatience.
-            timeout_ms=max(1, remaining_ms(context) * 9 // 10),
-        )
-        return internal_pb.AddToTransactionResponse(number=number)
-
-    async def ReportRefusals(  # noqa: N802
-        self, request: internal_pb.ReportRefusalsRequest, context: Context
-    ) -> internal_pb.ReportRefusalsResponse:
-        """Record that batches of a transaction were refused. Cancellation: it may be recorded."""
-        principal = request.unauthorized_principal if request.HasField("unauthorized_principal") else None
-        report = RefusalReport(
-            _identity(request.transaction), refusals_from_message(request.refusals), request.announced, principal
-        )
-        await self._note_refusals(report, timeout_ms=remaining_ms(context))
-        return internal_pb.ReportRefusalsResponse()
-
-
-def _identity(message: pb.TransactionIdentity) -> TransactionIdentity:
-    return TransactionIdentity(message.transactional_id, message.producer_id, message.producer_epoch)
 
 
 def _place(transactional_id: str, place: CoordinatorAddress | LogClusterError) -> pb.TransactionCoordinator:

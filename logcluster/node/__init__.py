@@ -1,6 +1,6 @@
 """A node: one process of a cluster, with the broker role, the controller role, or both.
 
-`Node` builds a `NodeContext`, then the components of `component_list`, and owns the order of startup and shutdown.
+`Node` builds a `NodeContext`, then the components that it is given, and owns the order of startup and shutdown.
 Whatever starts later stops earlier. The first unrecoverable error stops the whole node, so that no node keeps
 running with a part missing.
 """
@@ -31,8 +31,7 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node.anonymous_upgrade import check_keeps_anonymous_clients
 from logcluster.node.component import Components
-from logcluster.node.component_list import COMPONENTS, ComponentFactory
-from logcluster.node.context import NodeContext
+from logcluster.node.context import ComponentFactory, NodeContext
 from logcluster.node.context_builder import ContextBuilder
 from logcluster.node.decommission import check_not_decommissioned, mark_decommissioned
 from logcluster.node.environment import Environment
@@ -67,13 +66,13 @@ class Node:
     """One node of a cluster. `async with` runs it; leaving the block stops it without a controlled shutdown.
 
     Args:
+        components: the factories of the node's components, in the order of startup; see `logcluster.component_list`.
         clock, entropy, disk, processor, filesystem, open_store, open_object_store, network: adapters that the
             simulator replaces.
         open_files: the division of the open file limit; by default, of this process's limit.
         lane_only: omit the gRPC and HTTP listeners, which need real sockets.
         feature_level_max: the newest feature level that the node supports; lower it to emulate an older version.
         changes_per_entry_max: see `ControllerConfig`; a small value makes a small cluster behave like a large one.
-        components: the factories of the node's components, in the order of startup.
         sources: where the values of `config` came from; see `Examined.sources`.
 
     Attributes:
@@ -86,6 +85,7 @@ class Node:
     def __init__(  # noqa: PLR0913 - one argument for each adapter
         self,
         config: NodeConfig,
+        components: Sequence[ComponentFactory],
         *,
         clock: Clock | None = None,
         entropy: Entropy | None = None,
@@ -99,7 +99,6 @@ class Node:
         lane_only: bool = False,
         feature_level_max: int = FEATURE_LEVEL_MAX,
         changes_per_entry_max: int = CHANGES_PER_ENTRY_MAX,
-        components: Sequence[ComponentFactory] = COMPONENTS,
         sources: Mapping[str, str] | None = None,
     ) -> None:
         config, sources = scaled_to_memory(config, sources or {})
@@ -211,8 +210,10 @@ class Node:
             self.metrics.start()
             stack.push_async_callback(self.metrics.close)
         await self.listeners.open(stack)
+        # These run before the listeners stop, because listeners wait for open calls.
+        stack.callback(context.fetch.end_waits)
         for component in self.components:
-            stack.callback(component.end_waits)  # runs before the listeners stop, because they wait for open calls
+            stack.callback(component.end_waits)
         await context.quorum.start(stack)
         if self.config.is_broker:
             await context.replicas.start()
@@ -256,6 +257,8 @@ class Node:
         self.listeners = NodeListeners(
             context, observer=self.observer, metrics=self.metrics, lane_only=self._is_lane_only
         )
+        for server in self.listeners.rpc_servers:
+            context.authentication.add_service(server)
         for component in self.components:
             component.add_metrics(self.metrics)
             for server in self.listeners.rpc_servers:

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final, Self
 from logcluster.api.authentication_service import AuthenticationServicer
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.broker.authentication.key_seals import KeySeals
-from logcluster.broker.requests.access import Access, Operation
 from logcluster.config import NodeConfig
 from logcluster.config.sections import SecuritySection
 from logcluster.core.metadata.rights_image import RightsImage
@@ -22,7 +21,6 @@ from logcluster.runtime.ticks import wait_for_tick
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2_grpc
 
 if TYPE_CHECKING:
-    from logcluster.broker.authentication.signatures import AccessKeySignatures
     from logcluster.broker.authentication.tokens import OidcTokens
 
 LOOK_INTERVAL_MS: Final = 500
@@ -51,7 +49,7 @@ class NodeAuthentication:
         entropy: Entropy,
         node_secrets: Sequence[str],
     ) -> None:
-        self._rights = rights
+        self.rights = rights
         self._clock = clock
         self._worker = ThreadedDisk(threads_max=1, name="passwords") if isinstance(disk, ThreadedDisk) else disk
         self._scope = TaskScope("authentication")
@@ -76,19 +74,7 @@ class NodeAuthentication:
 
     def is_loading(self) -> bool:
         """Return whether the node is still starting, and cannot authenticate any client."""
-        return self._rights() is None
-
-    def signatures(self, access: Access) -> AccessKeySignatures:
-        """Build the signature check of the SQS listener."""
-        from logcluster.broker.authentication.signatures import AccessKeySignatures  # other nodes do not wait for it
-
-        return AccessKeySignatures(
-            rights=self._rights,
-            seals=self.seals,
-            now_ms=self._clock.now_ms,
-            check_access=lambda caller: access.check(caller, Operation.CONNECT),
-            on_failure=self.authenticator.note_bad_signature,
-        )
+        return self.rights() is None
 
     def on_first_user(self, ask_again: Callable[[], None]) -> None:
         """Call `ask_again` when the first user is created or the last one is deleted, which changes who may act as a
@@ -100,7 +86,7 @@ class NodeAuthentication:
 
         def look() -> None:
             nonlocal was_open
-            rights = self._rights()
+            rights = self.rights()
             is_open = None if rights is None else rights.is_open
             if is_open is not was_open:
                 was_open = is_open

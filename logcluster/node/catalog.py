@@ -21,6 +21,7 @@ from logcluster.model.routing.entries import NamedQueue
 from logcluster.node.component import Component, RpcServer
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
+from logcluster.node.queues import Queues
 from logcluster.wire.catalog_records import CatalogRecordCodec
 from logcluster.wire.gen.logcluster.internal.v1 import catalog_pb2_grpc
 
@@ -69,6 +70,9 @@ class CatalogComponent(Component):
             peers=Peers(context.channels, broker_id=context.node_id, clock=context.clock),
         )
         self.catalog: Catalog = self._client
+        queues = context.components.require(Queues).host.environment
+        queues.named_queue_of = self.catalog.view.queue_of_topic
+        queues.is_catalog_current = lambda: self.catalog.is_current or not self.catalog.exists
 
     def add_services(self, server: RpcServer) -> None:
         server.add_internal(catalog_pb2_grpc.add_CatalogServiceServicer_to_server, CatalogServicer(self._host))

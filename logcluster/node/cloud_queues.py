@@ -1,14 +1,15 @@
-"""The component that defines the queues of the SQS and MNS APIs, and runs their move tasks."""
+"""The components behind the SQS and MNS APIs: one for the queues and their move tasks, and one for messages."""
 
 from __future__ import annotations
 
 from logcluster.broker.cloud.moves import MoveEnvironment, MoveTasks
+from logcluster.broker.requests.cloud_messages import CloudMessageRequests
 from logcluster.broker.requests.cloud_queues import CloudQueueRequests
 from logcluster.node.catalog import CatalogComponent
 from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
 from logcluster.node.leases import LeasesComponent
-from logcluster.node.queues import Queues
+from logcluster.node.relay import RelayComponent
 from logcluster.runtime.scope import TaskScope
 
 
@@ -24,9 +25,6 @@ class CloudQueues(Component):
         catalog = context.components.require(CatalogComponent).catalog
         leases = context.components.require(LeasesComponent).leases
 
-        environment = context.components.require(Queues).host.environment
-        environment.named_queue_of = catalog.view.queue_of_topic
-        environment.is_catalog_current = lambda: catalog.is_current or not catalog.exists
         self.definitions = CloudQueueRequests(
             catalog,
             leases,
@@ -54,3 +52,24 @@ class CloudQueues(Component):
 
     async def close(self) -> None:
         await self._scope.close()
+
+
+class CloudMessaging(Component):
+    """It has no state of its own.
+
+    Attributes:
+        messages: implements `CloudMessages`.
+    """
+
+    def __init__(self, context: NodeContext) -> None:
+        components = context.components
+        self.messages = CloudMessageRequests(
+            entries=components.require(CloudQueues).definitions,
+            relay=components.require(RelayComponent).relay,
+            leases=components.require(LeasesComponent).leases,
+            access=context.access,
+            quotas=context.quotas,
+            storage=context.storage_quotas,
+            clock=context.clock,
+            random_bits=context.entropy.stream("message-ids").getrandbits,
+        )

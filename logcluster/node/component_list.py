@@ -1,23 +1,22 @@
-"""The list of a node's components. This is the only module that names all of them."""
+"""The components of a node. This is the only module that names both the server's parts and the protocols."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from logcluster.node.access_keys import resealing
 from logcluster.node.backup_state import BackupState
 from logcluster.node.balance import Balance, KnownVoters
 from logcluster.node.catalog import CatalogComponent
-from logcluster.node.cloud_messages import CloudMessaging
-from logcluster.node.cloud_queues import CloudQueues
+from logcluster.node.cloud_queues import CloudMessaging, CloudQueues
 from logcluster.node.cluster_time import cluster_time
 from logcluster.node.component import Component
-from logcluster.node.context import NodeContext
+from logcluster.node.context import ComponentFactory, NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
 from logcluster.node.core_metrics import CoreMetrics
 from logcluster.node.exposure import Exposure
 from logcluster.node.groups import Groups
+from logcluster.node.grpc_components import BrokerServices, ClusterServices, DataServices
 from logcluster.node.health import Health
 from logcluster.node.history import HistoryKeeper
 from logcluster.node.leases import LeasesComponent
@@ -30,17 +29,18 @@ from logcluster.node.relay import RelayComponent
 from logcluster.node.routing import Routing
 from logcluster.node.schedules import Schedules
 from logcluster.node.scrub import Scrub
-from logcluster.node.services import ClusterServices, DataServices, InternalServices
+from logcluster.node.services import InternalServices
 from logcluster.node.tiering import TieredStorage
 from logcluster.node.transactions import Transactions
-
-ComponentFactory = Callable[[NodeContext], Component | None]
-"""Builds a component, or returns None if the node's configuration does not call for it."""
 
 
 def on_brokers(factory: ComponentFactory) -> ComponentFactory:
     """Omit a component on nodes that have only the controller role."""
     return lambda context: factory(context) if context.config.is_broker else None
+
+
+def _backup_state(context: NodeContext) -> Component:
+    return BackupState(context, context.components.require(MqttSessions).backups)
 
 
 def _kafka(context: NodeContext) -> Component | None:
@@ -100,7 +100,8 @@ COMPONENTS: Final[tuple[ComponentFactory, ...]] = (
     on_brokers(MqttSessions),
     on_brokers(MqttOperations),
     on_brokers(Messaging),
-    on_brokers(BackupState),
+    on_brokers(_backup_state),
+    on_brokers(BrokerServices),
     on_brokers(Scrub),
     on_brokers(TieredStorage),
     on_brokers(_kafka),

@@ -29,7 +29,7 @@ from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.rights.shared_connections import SharedConnections
 from logcluster.model.transactions import AddToTransaction
 from logcluster.node.authentication import NodeAuthentication
-from logcluster.node.component import Components
+from logcluster.node.component import Component, Components
 from logcluster.node.quorum import NodeQuorum
 from logcluster.node.security import NodeSecurity
 from logcluster.objects.store import ObjectStore
@@ -122,3 +122,7 @@ class NodeContext:
     def image(self) -> MetadataImage:
         """Return the current cluster metadata."""
         return self.loader.image
+
+
+ComponentFactory = Callable[[NodeContext], Component | None]
+"""Builds a component, or returns None if the node's configuration does not call for it."""

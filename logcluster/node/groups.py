@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from logcluster.api.group_service import GroupServicer
 from logcluster.broker.coordinators.groups.classic import ClassicMembers
 from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
 from logcluster.broker.coordinators.groups.forwarder import GroupForwarder
@@ -13,7 +12,6 @@ from logcluster.broker.coordinators.groups.share_members import LocalShareMember
 from logcluster.broker.coordinators.groups.topics import CurrentTopics
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
 from logcluster.broker.replication.partition import Partition
-from logcluster.broker.requests.groups import GroupRequests
 from logcluster.config.sections import GroupsSection
 from logcluster.core.coordinators.groups.coordinator import GroupCoordinator
 from logcluster.core.coordinators.groups.requests import GroupSettings
@@ -22,17 +20,16 @@ from logcluster.metrics.group_lags import GroupLags
 from logcluster.metrics.group_sources import GroupChanges, GroupSource
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC
-from logcluster.node.component import Component, RpcServer
+from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
 from logcluster.node.metrics import NodeMetrics
 from logcluster.runtime.scope import TaskScope
-from logcluster.wire.gen.logcluster.v1 import groups_pb2_grpc
 from logcluster.wire.group_records import GroupRecordCodec
 
 
 class Groups(Component):
-    """The group coordinator of one broker, with its service and metrics.
+    """The group coordinator of one broker, with its metrics.
 
     Attributes:
         host: the consumer groups that this broker coordinates.
@@ -89,11 +86,6 @@ class Groups(Component):
         shares.session_timeout_ms, shares.members_max = section.session_timeout_ms, section.members_max
         self.share_members.heartbeat_interval_ms = section.heartbeat_interval_ms
         self.host.sweep_interval.set_length(section.offsets_retention_check_interval_ms)
-
-    def add_services(self, server: RpcServer) -> None:
-        requests = GroupRequests(self.host, access=self._context.access)
-        servicer = GroupServicer(requests, coordinator_id=self._context.node_id)
-        server.add_public(groups_pb2_grpc.add_GroupServiceServicer_to_server, servicer)
 
     def add_metrics(self, metrics: NodeMetrics) -> None:
         context, changes = self._context, GroupChanges()

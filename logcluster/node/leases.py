@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from logcluster.api.leases.leader_service import LeaderLeaseServicer
-from logcluster.api.leases.service import LeaseServicer
 from logcluster.broker.leases.deduplication import Deduplication
 from logcluster.broker.leases.leader import LeaseLeader
 from logcluster.broker.leases.presence import WorkerPresence
@@ -16,7 +15,6 @@ from logcluster.node.context import NodeContext
 from logcluster.node.queues import Queues
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import leases_pb2_grpc
-from logcluster.wire.gen.logcluster.v1.leases_pb2_grpc import add_LeaseServiceServicer_to_server
 
 
 class LeasesComponent(Component):
@@ -66,7 +64,6 @@ class LeasesComponent(Component):
     def add_services(self, server: RpcServer) -> None:
         servicer = LeaderLeaseServicer(self._leader, self._deduplication)
         server.add_internal(leases_pb2_grpc.add_LeaderLeaseServiceServicer_to_server, servicer)
-        server.add_public(add_LeaseServiceServicer_to_server, LeaseServicer(self.requests, turns=self._context.turns))
 
     async def start(self) -> None:
         self._context.loader.subscribe(self.leases)

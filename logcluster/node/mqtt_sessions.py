@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from logcluster.api.mqtt_shard_service import MqttShardServicer
+from logcluster.broker.backup.mqtt_imports import MqttBackups
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
 from logcluster.broker.mqtt.bridges import Reconciliation
 from logcluster.broker.mqtt.environment import MqttEnvironment
@@ -43,7 +44,7 @@ class MqttSessions(Component):
 
     Attributes:
         requests: implements `Sessions`.
-        runtimes, internal_topics: by the name of the internal topic.
+        runtimes, internal_topics, backups: by the name of the internal topic.
     """
 
     def __init__(self, context: NodeContext) -> None:
@@ -84,6 +85,9 @@ class MqttSessions(Component):
         self.host = MqttHost(access, self.runtimes[MQTT_SESSIONS_TOPIC], self.runtimes[MQTT_RETAINED_TOPIC])
         for runtime in self.runtimes.values():
             runtime.listen(self.host)
+        self.backups = {
+            name: MqttBackups(topic, self.runtimes[name], self.host) for name, topic in self.internal_topics.items()
+        }
         carrier = LaneCarrier(context.channels, context.produce, broker_id=context.node_id)
         publisher = FencedPublisher(environment, carrier, context.pools["unconfirmed_messages"], self._scope)
         self.handover = Handover(access, publisher.flush, self._scope)

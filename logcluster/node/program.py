@@ -12,6 +12,7 @@ from logcluster.config import NodeConfig
 from logcluster.config.dynamic import with_values
 from logcluster.model.errors import LogClusterError
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 from logcluster.node.memory import following_pools
 from logcluster.observability import logs
 from logcluster.rpc.accepted_sockets import ACCEPTED
@@ -34,7 +35,7 @@ async def serve(config: NodeConfig, sources: Mapping[str, str] | None = None, wa
         LogClusterError: the node could not start, or had to stop.
     """
     loop = asyncio.get_running_loop()
-    node = Node(config, sources=sources)
+    node = Node(config, COMPONENTS, sources=sources)
     # The log level belongs to the process, which a node shares with others in tests.
     node.settings.watch(lambda current: current.log.level, logs.set_level)
     process.tune_garbage_collector()  # before the node serves, so that the second call has little to look at

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from logcluster.api.queue_service import QueueServicer
 from logcluster.api.queue_state_service import QueueBoundaryServicer, QueueStateServicer
 from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
@@ -31,7 +30,6 @@ from logcluster.node.coordinator_store import CoordinatorStore
 from logcluster.node.metrics import NodeMetrics
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import queues_pb2_grpc as internal
-from logcluster.wire.gen.logcluster.v1 import queues_pb2_grpc
 from logcluster.wire.queue_records import QueueRecordCodec
 
 
@@ -125,8 +123,6 @@ class Queues(Component):
         )
 
     def add_services(self, server: RpcServer) -> None:
-        servicer = QueueServicer(self.requests(), turns=self._context.turns)
-        server.add_public(queues_pb2_grpc.add_QueueServiceServicer_to_server, servicer)
         server.add_internal(internal.add_QueueStateServiceServicer_to_server, QueueStateServicer(self.local_states))
         boundaries = QueueBoundaryServicer(self._boundaries.count_finished)
         server.add_internal(internal.add_QueueBoundaryServiceServicer_to_server, boundaries)

@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from functools import partial
 
-from logcluster.api.routing_service import RoutingServicer
 from logcluster.broker.coordinators.schedules.calls import count_pending
 from logcluster.broker.peers import Peers
 from logcluster.broker.requests.routing import RoutingRequests
 from logcluster.broker.requests.routing_messages import MessageRequests
 from logcluster.broker.requests.routing_session import RoutingEnvironment
 from logcluster.node.catalog import CatalogComponent
-from logcluster.node.component import Component, RpcServer
+from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
 from logcluster.node.relay import RelayComponent
 from logcluster.node.schedules import Schedules
 from logcluster.runtime.scope import TaskScope
-from logcluster.wire.gen.logcluster.v1 import routing_pb2_grpc
 
 
 class Routing(Component):
@@ -24,12 +22,12 @@ class Routing(Component):
 
     Attributes:
         requests: their only way to both.
+        messages: publishes and gets messages for callers without a connection.
     """
 
     def __init__(self, context: NodeContext) -> None:
         self._scope = TaskScope("routing", on_fault=context.on_fault)
-        self._turns = context.turns
-        self._messages = MessageRequests(context.clock, context.turns, context.pools["amqp_messages"])
+        self.messages = MessageRequests(context.clock, context.turns, context.pools["amqp_messages"])
         peers = Peers(context.channels, broker_id=context.node_id, clock=context.clock)
         environment = RoutingEnvironment(
             catalog=context.components.require(CatalogComponent).catalog,
@@ -50,10 +48,6 @@ class Routing(Component):
             incarnation_id=context.incarnation_id,
             has_users=lambda: not context.image().rights.is_open,
         )
-
-    def add_services(self, server: RpcServer) -> None:
-        servicer = RoutingServicer(self.requests, self._messages, turns=self._turns)
-        server.add_public(routing_pb2_grpc.add_RoutingServiceServicer_to_server, servicer)
 
     async def close(self) -> None:
         await self._scope.close()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from logcluster.api.schedule_service import ScheduleServicer
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings
 from logcluster.broker.coordinators.schedules.dispatcher import ScheduleDispatcher
 from logcluster.broker.coordinators.schedules.host import LocalScheduleHost
@@ -15,17 +14,16 @@ from logcluster.broker.requests.schedules import ScheduleRequests
 from logcluster.core.coordinators.schedules.coordinator import ScheduleCoordinator
 from logcluster.metrics.schedule_sources import ScheduleSource
 from logcluster.model.internal_topics import SCHEDULE_TOPIC
-from logcluster.node.component import Component, RpcServer
+from logcluster.node.component import Component
 from logcluster.node.context import NodeContext
 from logcluster.node.coordinator_store import CoordinatorStore
 from logcluster.node.metrics import NodeMetrics
 from logcluster.runtime.scope import TaskScope
-from logcluster.wire.gen.logcluster.v1 import schedules_pb2_grpc
 from logcluster.wire.schedule_records import ScheduleRecordCodec
 
 
 class Schedules(Component):
-    """The schedule coordinator of one broker, with its service and metrics.
+    """The schedule coordinator of one broker, with its metrics.
 
     Attributes:
         dispatcher: appends due records to their partitions.
@@ -78,20 +76,23 @@ class Schedules(Component):
         )
         context.storage_quotas.waiting += (self.dispatcher.waiting_sizes,)
 
-    def add_services(self, server: RpcServer) -> None:
+    def requests(self) -> ScheduleRequests:
+        """Create the entry point for one listener's requests about scheduled records."""
         context = self._context
-        requests = ScheduleRequests(
+        return ScheduleRequests(
             self.host,
             access=context.access,
             quotas=context.quotas,
             storage=context.storage_quotas,
             check_not_deleted=self.check_not_deleted,
         )
-        recurring = RecurringRequests(
+
+    def recurring_requests(self) -> RecurringRequests:
+        """Create the entry point for one listener's requests about recurring schedules."""
+        context = self._context
+        return RecurringRequests(
             self.recurring, access=context.access, quotas=context.quotas, storage=context.storage_quotas
         )
-        servicer = ScheduleServicer(requests, recurring)
-        server.add_public(schedules_pb2_grpc.add_ScheduleServiceServicer_to_server, servicer)
 
     def add_metrics(self, metrics: NodeMetrics) -> None:
         metrics.add(ScheduleSource(self.dispatcher).collect)

@@ -10,10 +10,11 @@ from logcluster.api.cloud.listener import RULES, CloudListener
 from logcluster.api.cloud.mns.api import MnsApi
 from logcluster.api.cloud.ports import Api
 from logcluster.api.cloud.sqs.api import SqsApi
+from logcluster.broker.authentication.signatures import AccessKeySignatures
+from logcluster.broker.requests.access import Operation
 from logcluster.metrics.sqs_sources import sqs_source
 from logcluster.node.client_port import ClientPort, node_services
-from logcluster.node.cloud_messages import CloudMessaging
-from logcluster.node.cloud_queues import CloudQueues
+from logcluster.node.cloud_queues import CloudMessaging, CloudQueues
 from logcluster.node.context import NodeContext
 from logcluster.node.metrics import NodeMetrics
 
@@ -27,7 +28,7 @@ class Sqs(ClientPort):
         exchanges: Exchanges = {}
         definitions = context.components.require(CloudQueues).definitions
         messages = WatchedMessages(context.components.require(CloudMessaging).messages, exchanges)
-        signatures = WatchedSignatures(context.authentication.signatures(context.access), exchanges)
+        signatures = WatchedSignatures(_signatures(context), exchanges)
         apis: dict[str, Api] = {
             "sqs": SqsApi(definitions, messages, signatures),
             "mns": MnsApi(definitions, messages, signatures, context.clock),
@@ -39,3 +40,14 @@ class Sqs(ClientPort):
     def add_metrics(self, metrics: NodeMetrics) -> None:
         super().add_metrics(metrics)
         metrics.add(sqs_source(self.listener, self.listener.requests))
+
+
+def _signatures(context: NodeContext) -> AccessKeySignatures:
+    authentication = context.authentication
+    return AccessKeySignatures(
+        rights=authentication.rights,
+        seals=authentication.seals,
+        now_ms=context.credential_clock.now_ms,
+        check_access=lambda caller: context.access.check(caller, Operation.CONNECT),
+        on_failure=authentication.authenticator.note_bad_signature,
+    )

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from logcluster.api.transaction_coordinator_service import TransactionCoordinatorServicer
 from logcluster.api.transaction_participant_service import TransactionParticipantServicer
-from logcluster.api.transaction_service import TransactionCoordinatorServicer, TransactionServicer
 from logcluster.broker.coordinators.internal_topic import InternalTopic, InternalTopicSettings, coordinator_of
 from logcluster.broker.coordinators.transactions.add_batcher import AddBatcher
 from logcluster.broker.coordinators.transactions.coordinator_client import CoordinatorClient
@@ -37,7 +37,6 @@ from logcluster.node.metrics import NodeMetrics
 from logcluster.node.queues import Queues
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2_grpc as internal
-from logcluster.wire.gen.logcluster.v1 import transactions_pb2_grpc
 from logcluster.wire.transaction_records import TransactionRecordCodec
 
 
@@ -130,17 +129,19 @@ class Transactions(Component):
         """Create the entry point for the transaction requests of one listener."""
         return TransactionRequests(self.host, image=self._context.image, access=self._context.access)
 
-    def add_services(self, server: RpcServer) -> None:
+    def prepared_requests(self) -> PreparedRequests:
+        """Create the entry point for one listener's requests about prepared transactions."""
         context = self._context
-        prepared = PreparedRequests(
+        return PreparedRequests(
             self.prepared,
             access=context.access,
             quotas=context.quotas,
             storage=context.storage_quotas,
             check_records=self._check_prepared,
         )
-        servicer = TransactionServicer(self.requests(), prepared, coordinator_id=context.node_id)
-        server.add_public(transactions_pb2_grpc.add_TransactionServiceServicer_to_server, servicer)
+
+    def add_services(self, server: RpcServer) -> None:
+        context = self._context
         coordinator = TransactionCoordinatorServicer(self.host, self.host.note_refusals)
         server.add_internal(internal.add_TransactionCoordinatorServiceServicer_to_server, coordinator)
         participants = TransactionParticipantServicer(

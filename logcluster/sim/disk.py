@@ -19,13 +19,14 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from logcluster.sim.clock import EPOCH_MS
 from logcluster.storage.checkpoints import FILE_NAME_LENGTH_MAX
 from logcluster.storage.exhaustion import final_error
 from logcluster.storage.filesystem import Data, File, Inodes
 
 SECTOR_SIZE_BYTES = 512
 TEAR_PROBABILITY_DEFAULT = 0.3
+FILE_TIME_MS_DEFAULT = 1_800_000_000_000
+"""The modification time of files on a disk that has not been given a clock."""
 UNBOUNDED_DISK_SIZE_BYTES = 2**20
 """What a disk without bound says its size is, so that a share of it, kept in memory here, stays small."""
 
@@ -310,7 +311,7 @@ class SimulatedDisk:
     def __init__(self, *, capacity_bytes: int | None = None) -> None:
         self.capacity_bytes = capacity_bytes
         self.inodes_max: int | None = None
-        self.now_ms: Callable[[], int] = lambda: EPOCH_MS
+        self.now_ms: Callable[[], int] = lambda: FILE_TIME_MS_DEFAULT
         self.tear_probability = TEAR_PROBABILITY_DEFAULT
         self.before_change: Callable[[str, str], None] = lambda _operation, _path: None
         self.before_sync: Callable[[str], None] = lambda _path: None

@@ -17,12 +17,14 @@ from logcluster.config import NodeConfig
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 from logcluster.runtime.open_files import UNLIMITED, divide_open_files
 from logcluster.runtime.processor import IdleProcessor
 from logcluster.sim.clock import SimulatedClock
 from logcluster.sim.disk import SimulatedDisk
 from logcluster.sim.process import Process
-from logcluster.sim.stores import SimulatedDiskExecutor, StoreHandle
+from logcluster.sim.store_handle import StoreHandle
+from logcluster.sim.stores import SimulatedDiskExecutor
 from logcluster.storage.damaged_files import damage_error
 from logcluster.storage.kv_store import KeyValueStore, MemoryKeyValueStore
 
@@ -285,6 +287,7 @@ class SimulatedNode:
         self.disk.descriptors_max = segments_max + OTHER_DESCRIPTORS_MAX
         return Node(
             config,
+            COMPONENTS,
             clock=self.clock,
             entropy=process.entropy,
             disk=SimulatedDiskExecutor(self._disk_rng, lambda: self.disk_latency_ms, lambda: self.is_disk_hung),

@@ -1,20 +1,13 @@
-"""A simulated node's access to storage: disk work that takes virtual time, and a key-value store that can crash.
-
-The data is in `SimulatedDisk` and `MemoryKeyValueStore`, which outlive the node. The objects here belong to one
-incarnation of the node.
-"""
+"""A simulated node's disk work, which takes virtual time."""
 
 from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final, TypeVar
 
-from logcluster.model.errors import StorageFailure
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.sim.event_loop import CURRENT_PROCESS
-from logcluster.storage.kv_store import Batch, MemoryKeyValueStore
 
 Result = TypeVar("Result")
 
@@ -76,38 +69,3 @@ def _finish[Result](answer: asyncio.Future[Result], result: Result) -> None:
 def _fail[Result](answer: asyncio.Future[Result], error: Exception) -> None:
     if not answer.done():
         answer.set_exception(error)
-
-
-class StoreHandle:
-    """A `KeyValueStore` opened by one incarnation of a node. A crash of the disk invalidates it."""
-
-    def __init__(self, store: MemoryKeyValueStore, disk: SimulatedDisk, path: str = "") -> None:
-        self._path = path
-        self._store = store
-        self._disk = disk
-        self._incarnation = disk.incarnation
-        self._is_closed = False
-        disk.before_sync(path)  # RocksDB syncs when it is opened, and when it is closed
-
-    def get(self, key: bytes) -> bytes | None:
-        self._check()
-        return self._store.get(key)
-
-    def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        self._check()
-        return self._store.scan(start, end, reverse=reverse)
-
-    def write(self, batch: Batch, *, sync: bool) -> None:
-        self._check()
-        self._disk.before_change("store_write", self._path)
-        if sync:
-            self._disk.before_sync(self._path)
-        self._store.write(batch, sync=sync)
-
-    def close(self) -> None:
-        self._is_closed = True
-        self._disk.before_sync(self._path)
-
-    def _check(self) -> None:
-        if self._is_closed or self._incarnation != self._disk.incarnation:
-            raise StorageFailure("the key-value store is closed")

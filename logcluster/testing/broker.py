@@ -10,12 +10,13 @@ from typing import TypeVar
 
 from logcluster.config import NodeConfig
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.runtime.event_log import Event, event_sink
 from logcluster.runtime.processor import IdleProcessor
 from logcluster.sim.disk import SimulatedDisk
-from logcluster.sim.stores import StoreHandle
+from logcluster.sim.store_handle import StoreHandle
 from logcluster.storage.kv_store import KeyValueStore, MemoryKeyValueStore
 from logcluster.testing.failures import BrokerLog
 from logcluster.testing.network import BrokerNetwork, ReservedPorts
@@ -131,6 +132,7 @@ class Broker:
 
         return Node(
             self._config,
+            COMPONENTS,
             entropy=_ImpatientEntropy(),
             disk=_MemoryDisk(),
             processor=IdleProcessor(),

@@ -17,6 +17,11 @@ OUTCOME_FROM_MESSAGE: Final[dict[int, Outcome]] = {number: outcome for outcome, 
 """Without the number that says nothing."""
 
 
+def identity_from_message(message: pb.TransactionIdentity) -> TransactionIdentity:
+    """Read the transactional ID, producer ID and epoch, without validating them."""
+    return TransactionIdentity(message.transactional_id, message.producer_id, message.producer_epoch)
+
+
 def transaction_from_message(message: pb.TransactionIdentity) -> TransactionIdentity:
     """Read which transaction is meant.
 

@@ -26,6 +26,7 @@ from logcluster.devcluster.layout import free_ports
 from logcluster.model.errors import BrokerNotAvailable, Overloaded, TlsHandshakeFailed, UnavailableError
 from logcluster.model.ids import Endpoint
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 from logcluster.rpc import first_bytes
 from logcluster.rpc.admission import Admission
 from logcluster.rpc.cluster_secret import make_secret_file
@@ -59,7 +60,9 @@ class Broker(AsyncExitStack):
             f"quorum.voters={voters[:1] if has_quorum else voters}",
         ]
         self.running = await self.enter_async_context(AsyncExitStack())
-        self.context = (await self.running.enter_async_context(Node(load(None, [*settings, *more_settings])))).context
+        self.context = (
+            await self.running.enter_async_context(Node(load(None, [*settings, *more_settings]), COMPONENTS))
+        ).context
         self.endpoint = Endpoint("127.0.0.1", ports.grpc)
         self.as_node = partial(connect, f"127.0.0.1:{ports.lane}", user="__node", password_file=directory / "secret")
         if has_quorum:

@@ -12,6 +12,7 @@ import logcluster
 from logcluster.config import load
 from logcluster.devcluster.layout import free_ports
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 from logcluster.runtime.processor import SystemProcessor
 
 
@@ -33,7 +34,7 @@ async def test_compaction_looks_at_the_machine(tmp_path: Path, monkeypatch: pyte
         "listeners.http_port": ports.http,
         "quorum.voters": f"['0@127.0.0.1:{ports.lane}']",
     }
-    async with Node(load(None, [f"{key}={value}" for key, value in settings.items()])) as node:
+    async with Node(load(None, [f"{key}={value}" for key, value in settings.items()]), COMPONENTS) as node:
         assert await node.lifecycle.wait_active(timeout_ms=30_000)
         async with logcluster.connect(f"127.0.0.1:{ports.grpc}") as client:
             await client.admin.create_topic("keys", partitions=1, config={"cleanup.policy": "compact"})

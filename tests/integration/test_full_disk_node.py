@@ -18,6 +18,7 @@ from logcluster.devcluster.layout import free_ports
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.limits import MIB
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 
 VALUE = random.Random(1).randbytes(500_000)
 
@@ -50,7 +51,7 @@ def config(disk: Path) -> NodeConfig:
 
 @asynccontextmanager
 async def running(config: NodeConfig) -> AsyncIterator[tuple[Node, logcluster.Client]]:
-    async with Node(config) as node:
+    async with Node(config, COMPONENTS) as node:
         assert await node.lifecycle.wait_active(timeout_ms=30_000)
         async with logcluster.connect(f"127.0.0.1:{config.listeners.grpc_port}") as client:
             yield node, client
@@ -142,5 +143,5 @@ async def test_a_compacted_topic_that_has_filled_the_disk_makes_room_by_itself(c
 @pytest.mark.long
 async def test_a_controller_without_broker_keeps_room_for_its_next_start(config: NodeConfig, disk: Path) -> None:
     controller = msgspec.structs.replace(config, node=msgspec.structs.replace(config.node, roles=["controller"]))
-    async with Node(controller):
+    async with Node(controller, COMPONENTS):
         assert (disk / "data" / "ballast").stat().st_size > MIB

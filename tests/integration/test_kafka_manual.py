@@ -13,6 +13,7 @@ from kafka.protocol.metadata import ApiVersionsResponse
 from logcluster.config import load
 from logcluster.devcluster.layout import free_ports
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 from logcluster.node.kafka import Kafka
 
 MANUAL = Path(__file__).parents[2] / "docs" / "reference" / "kafka-compatibility.md"
@@ -56,7 +57,7 @@ async def test_the_manual_names_what_is_advertised(tmp_path: Path) -> None:
         "listeners.kafka_port": ports.kafka,
         "quorum.voters": f"['0@127.0.0.1:{ports.lane}']",
     }
-    async with Node(load(None, [f"{key}={value}" for key, value in settings.items()])) as node:
+    async with Node(load(None, [f"{key}={value}" for key, value in settings.items()]), COMPONENTS) as node:
         names = {key: one.api.name for key, one in node.components.require(Kafka).listener.served.items()}
         told = await advertised(ports.kafka)
     assert documented() == {names[key]: versions for key, versions in told.items()}

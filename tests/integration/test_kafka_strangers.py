@@ -24,6 +24,7 @@ from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.rights import scram
 from logcluster.devcluster.layout import free_ports
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 from logcluster.node.kafka import Kafka
 
 TOPIC, GROUP, TRANSACTION = "orders", "shop", "pay"
@@ -171,7 +172,7 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
         "quorum.voters": f"['0@127.0.0.1:{ports.lane}']",
         "security.secret_file": str(secret),
     }
-    async with Node(load(None, [f"{key}={value}" for key, value in settings.items()])) as running:
+    async with Node(load(None, [f"{key}={value}" for key, value in settings.items()]), COMPONENTS) as running:
         assert running.controller is not None
         assert await running.loader.wait_until(lambda image: is_there(image.brokers.get(0)), timeout_ms=30_000)
         await running.controller.submit(CreateTopics(topics=(NewTopic(name=TOPIC, partitions=1),)))

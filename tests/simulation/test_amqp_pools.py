@@ -18,7 +18,7 @@ from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.errors import LimitExceeded, Overloaded, QueueFull
 from logcluster.model.rights import AclOperation
 from logcluster.model.routing import entries
-from logcluster.node.cloud_messages import CloudMessaging
+from logcluster.node.cloud_queues import CloudMessaging
 from logcluster.node.queues import Queues
 from logcluster.node.routing import Routing
 

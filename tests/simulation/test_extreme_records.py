@@ -9,8 +9,7 @@ from support.sim.consuming_scene import play
 from logcluster.broker.leases.ports import LeasedQueue
 from logcluster.model.errors import MessageTooLarge
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, HEADERS_PER_RECORD_MAX, KIB, MIB
-from logcluster.node.cloud_messages import CloudMessaging
-from logcluster.node.cloud_queues import CloudQueues
+from logcluster.node.cloud_queues import CloudMessaging, CloudQueues
 from logcluster.node.queues import Queues
 from logcluster.record import selection
 from logcluster.record.batch import decode_records, validate_batch, validate_records

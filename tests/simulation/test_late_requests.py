@@ -19,8 +19,7 @@ from logcluster.model.errors import (
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.routing.entries import Binding
-from logcluster.node.cloud_messages import CloudMessaging
-from logcluster.node.cloud_queues import CloudQueues
+from logcluster.node.cloud_queues import CloudMessaging, CloudQueues
 from logcluster.node.groups import Groups
 from logcluster.node.queues import Queues
 from logcluster.node.routing import Routing

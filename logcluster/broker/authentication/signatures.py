@@ -1,7 +1,4 @@
-"""Identifies the senders of SQS and MNS requests by their access keys.
-
-A node's listener gets its instance from `context.authentication.signatures(context.access)`.
-"""
+"""Identifies the senders of SQS and MNS requests by their access keys."""
 
 from __future__ import annotations
 

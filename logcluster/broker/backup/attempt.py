@@ -11,10 +11,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
+from logcluster.broker.backup.ports import ProtocolTopic
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.coordinators.shard_leader import ShardLeader
 from logcluster.broker.coordinators.store import StateStore
-from logcluster.broker.mqtt.writer import export_sessions
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.core.compaction.plan import PassedOffset
@@ -24,7 +24,7 @@ from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import MetadataRecord
 from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady
 from logcluster.model.ids import TopicIdPartition
-from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC, is_internal
+from logcluster.model.internal_topics import is_internal
 from logcluster.model.limits import MIB
 from logcluster.runtime.clock import Clock
 from logcluster.storage.shard_store import ShardStore
@@ -117,7 +117,8 @@ class _FrozenShard:
 class Attempt:
     """Call `hold`, `mark` and `release` in this order, then read, and `end`. A failed step raises `NotReady`."""
 
-    def __init__(self, store: StateStore, clock: Clock) -> None:
+    def __init__(self, store: StateStore, protocol_topics: Mapping[str, ProtocolTopic], clock: Clock) -> None:
+        self._protocol_topics = protocol_topics
         self._store = store
         self._clock = clock
         self._paused: list[ShardLeader] = []
@@ -198,7 +199,8 @@ class Attempt:
             raise NotReady("this broker has not frozen the requested partition")
         while frozen.is_frozen and not frozen.is_at_cut:
             await self._clock.sleep_ms(_STORE_POLL_MS)
-        scan = export_sessions if frozen.shard.partition.topic == MQTT_SESSIONS_TOPIC else ShardStore.scan
+        owner = self._protocol_topics.get(frozen.shard.partition.topic)
+        scan = ShardStore.scan if owner is None else owner.export
         page = await self._store.read(lambda shards: _read_page(scan(shards, shard, start_key), tuple(kinds)))
         self._check_alive()
         if not frozen.is_at_cut:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from logcluster.broker.backup.attempt import HOLD_MS_MAX, Attempt, Marks, has_settled
+from logcluster.broker.backup.ports import ProtocolTopic
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.broker.coordinators.store import StateStore
@@ -45,12 +46,14 @@ class LocalCuts:
         self,
         runtimes: Sequence[CoordinatorRuntime],
         *,
+        protocol_topics: Mapping[str, ProtocolTopic],
         store: StateStore,
         replicas: ReplicaManager,
         image: Callable[[], MetadataImage],
         clock: Clock,
     ) -> None:
-        self._runtimes = runtimes
+        self._runtimes = [*runtimes, *(topic.runtime for topic in protocol_topics.values())]
+        self._protocol_topics = protocol_topics
         self._store = store
         self._replicas = replicas
         self._image = image
@@ -146,7 +149,7 @@ class LocalCuts:
         self._check_free(attempt_id.cut_id)
         self.close()
         lease.last_number = attempt_id.number
-        attempt = Attempt(self._store, self._clock)
+        attempt = Attempt(self._store, self._protocol_topics, self._clock)
         self._current = attempt_id, attempt
         await attempt.hold(self._shards(), hold_ms)
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from logcluster.broker.backup.mqtt_imports import MqttImports
+from logcluster.broker.backup.ports import ImportResult, Pairs, ProtocolTopic
 from logcluster.broker.coordinators.internal_topic import InternalTopic
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.coordinators.schedules.host import LocalScheduleHost
@@ -33,14 +33,12 @@ from logcluster.core.coordinators.transactions.prepared import check_token
 from logcluster.core.coordinators.transactions.records import ContentRecord, PreparedRecord
 from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.standby_topics import accepts_import, require_following
-from logcluster.core.mqtt.records import RestoreMark
 from logcluster.core.queues.pages import stored_offsets
 from logcluster.model.errors import InvalidRequest, LogClusterError, NotReady
-from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.ids import TopicIdPartition
 from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC
 from logcluster.model.names import check_group_id, check_schedule_name
 
-Pairs = Sequence[tuple[bytes, bytes]]
 Handler = Callable[[Any, int, int], Result[Any, None]]
 
 
@@ -52,14 +50,6 @@ class ImportTarget(NamedTuple):
     codec: RecordCodec[Any]
 
 
-class ImportResult(NamedTuple):
-    """The outcome for one entity. After an error, `coordinator_id` is the broker to send it to, if that is known."""
-
-    entity: str
-    error: LogClusterError | None = None
-    coordinator_id: int | None = None
-
-
 class StateImports:
     """Imports the state of all kinds of coordinator."""
 
@@ -68,12 +58,12 @@ class StateImports:
         targets: Sequence[ImportTarget],
         *,
         schedules: LocalScheduleHost,
-        mqtt: MqttImports,
+        protocol_topics: Mapping[str, ProtocolTopic],
         image: Callable[[], MetadataImage],
     ) -> None:
         self._targets: Mapping[str, ImportTarget] = {target.topic.name: target for target in targets}
         self._schedules = schedules
-        self._mqtt = mqtt
+        self._protocol_topics = protocol_topics
         self._image = image
 
     async def ensure(self, topic: str) -> None:
@@ -83,16 +73,16 @@ class StateImports:
             InvalidRequest: no coordinator uses the topic.
             CoordinatorNotAvailable: it cannot be created now.
         """
-        if topic in self._mqtt.topics:
+        if topic in self._protocol_topics:
             return  # its records say how many partitions it needs
         if topic not in self._targets:
-            raise InvalidRequest(f"the topic must be one of {', '.join([*self._targets, *self._mqtt.topics])}")
+            raise InvalidRequest(f"the topic must be one of {', '.join([*self._targets, *self._protocol_topics])}")
         await self._targets[topic].topic.ensure()
 
     async def store(self, topic: str, pairs: Pairs, *, standby_source: str, timeout_ms: int) -> ImportResult:
         """Store the records of one entity. Cancellation: they may be stored."""
-        if topic in self._mqtt.topics:
-            return await self._store_mqtt(topic, pairs, standby_source)
+        if topic in self._protocol_topics:
+            return await self._protocol_topics[topic].restore(pairs, standby_source)
         target, name = self._targets[topic], ""
         try:
             names = {target.codec.entity_of(key) for key, _ in pairs}
@@ -112,17 +102,6 @@ class StateImports:
                 coordinator_id = target.topic.coordinator_of(name).broker_id
             return ImportResult(name, error, coordinator_id)
         return ImportResult(name)
-
-    async def _store_mqtt(self, topic: str, pairs: Pairs, source: str) -> ImportResult:
-        mark = RestoreMark(b"", -1, 0)
-        try:
-            mark = self._mqtt.mark_of(topic, pairs)
-            if (found := self._image().topics.get(TopicId(mark.topic_id))) is not None:
-                _check_topic(found, source)
-            await self._mqtt.store(topic, mark, pairs[1:])
-        except LogClusterError as error:
-            return ImportResult(f"{topic}-{mark.partition}", error, self._mqtt.leader_id(topic, mark.partition))
-        return ImportResult(f"{topic}-{mark.partition}")
 
     def _handler(self, topic: str, name: str, records: list[Any], source: str) -> Handler:
         if topic == GROUP_TOPIC:
@@ -191,11 +170,12 @@ class StateImports:
         topic = self._image().topics.get(partition.topic_id)
         if topic is None or partition.partition not in topic.partitions:
             raise NotReady(f"this broker does not know partition {partition}")
-        _check_topic(topic, source)
+        check_accepts_import(topic, source)
         return topic
 
 
-def _check_topic(topic: TopicImage, standby_source: str) -> None:
+def check_accepts_import(topic: TopicImage, standby_source: str) -> None:
+    """Raise `InvalidRequest` unless the topic is being restored, or belongs to the importing standby."""
     if not accepts_import(topic, standby_source):
         reason = f"its standby.source is not {standby_source!r}" if standby_source else "it is not being restored"
         raise InvalidRequest(f"state cannot be imported for topic {topic.name!r}, because {reason}", topic=topic.name)

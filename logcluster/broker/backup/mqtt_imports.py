@@ -1,16 +1,21 @@
-"""Validates the restored records of an MQTT shard, and passes them to its leader on this broker."""
+"""Exports the records of MQTT shards for a backup, and validates and stores those of a restore."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator
 
+from logcluster.broker.backup.imports import check_accepts_import
+from logcluster.broker.backup.ports import ImportResult, Pairs
 from logcluster.broker.coordinators.internal_topic import InternalTopic
+from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.mqtt.host import MqttHost
+from logcluster.broker.mqtt.writer import export_sessions
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.records import RestoreMark
-from logcluster.model.errors import InvalidRequest
-from logcluster.model.ids import TopicPartition
+from logcluster.model.errors import InvalidRequest, LogClusterError
+from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC
+from logcluster.storage.shard_store import ShardStore
 from logcluster.wire.mqtt_records import decode_record
 
 _RETAINED_KINDS = frozenset((records.CURSORS, records.MAPS, records.RETAINED))
@@ -24,45 +29,48 @@ _SESSION_KINDS = frozenset(records.RECORD_TYPES) - {
 }
 
 
-class MqttImports:
-    """Each import is a `RestoreMark` and some records of the shard that it names. Keys have no prefix.
+class MqttBackups:
+    """Implements `ProtocolTopic` for the topic of sessions or that of retained messages."""
 
-    Attributes:
-        topics: the internal topics, by name.
-    """
-
-    def __init__(self, host: MqttHost, topics: Mapping[str, InternalTopic]) -> None:
-        self.topics = topics
+    def __init__(self, topic: InternalTopic, runtime: CoordinatorRuntime, host: MqttHost) -> None:
+        self.runtime = runtime
+        self._topic = topic
         self._host = host
         self._environment = host.access.environment
+        self._is_retained = topic.name == MQTT_RETAINED_TOPIC
 
-    def mark_of(self, topic: str, pairs: Sequence[tuple[bytes, bytes]]) -> RestoreMark:
-        """Return the mark of an import.
+    def export(self, shards: ShardStore, shard: TopicIdPartition, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return shards.scan(shard, start) if self._is_retained else export_sessions(shards, shard, start)
 
-        Raises:
-            InvalidRequest, CorruptMessage: it has no valid one.
-        """
+    async def restore(self, pairs: Pairs, standby_source: str) -> ImportResult:
+        """`pairs` are a `RestoreMark` and some records of the shard that it names. Keys have no prefix."""
+        name, mark = self._topic.name, RestoreMark(b"", -1, 0)
+        try:
+            mark = self._mark_of(pairs)
+            if (topic := self._environment.metadata.image.topics.get(TopicId(mark.topic_id))) is not None:
+                check_accepts_import(topic, standby_source)
+            await self._store(mark, pairs[1:])
+        except LogClusterError as error:
+            leader = self._environment.metadata.image.leader_broker(name, mark.partition)
+            return ImportResult(f"{name}-{mark.partition}", error, None if leader is None else leader.broker_id)
+        return ImportResult(f"{name}-{mark.partition}")
+
+    def _mark_of(self, pairs: Pairs) -> RestoreMark:
         if not pairs or pairs[0][0] != records.RESTORE_MARK:
             raise InvalidRequest("the records of an MQTT shard must start with a restore mark")
         mark: RestoreMark = decode_record(*pairs[0])
-        count_max = 1 if topic == MQTT_RETAINED_TOPIC else records.SHARDS_MAX
+        count_max = 1 if self._is_retained else records.SHARDS_MAX
         if not 0 <= mark.partition < mark.partition_count <= count_max:
-            raise InvalidRequest(f"{topic} cannot have partition {mark.partition} of {mark.partition_count}")
+            raise InvalidRequest(f"{self._topic.name} cannot have partition {mark.partition} of {mark.partition_count}")
         return mark
 
-    async def store(self, topic: str, mark: RestoreMark, pairs: Sequence[tuple[bytes, bytes]]) -> None:
-        """Store the records that follow the mark. Cancellation: they may be stored."""
-        kinds = _RETAINED_KINDS if topic == MQTT_RETAINED_TOPIC else _SESSION_KINDS
+    async def _store(self, mark: RestoreMark, pairs: Pairs) -> None:
+        name, kinds = self._topic.name, _RETAINED_KINDS if self._is_retained else _SESSION_KINDS
         if any(key[:1] not in kinds for key, _ in pairs):
             raise InvalidRequest("the shard contains a kind of record that cannot be imported")
         restored = [(key, decode_record(key, value)) for key, value in pairs]
         # The shard of a session depends on the number of shards, and its queue on that shard's cursors.
-        await self.topics[topic].ensure(partitions=mark.partition_count)
-        if (count := self._environment.shard_count(topic)) != mark.partition_count:
-            raise InvalidRequest(f"{topic} has {count} partitions, but {mark.partition_count} in the backup")
-        await self._host.restore(TopicPartition(topic, mark.partition), mark, restored)
-
-    def leader_id(self, topic: str, partition: int) -> int | None:
-        image = self._environment.metadata.image
-        leader = image.leader_broker(topic, partition)
-        return None if leader is None else leader.broker_id
+        await self._topic.ensure(partitions=mark.partition_count)
+        if (count := self._environment.shard_count(name)) != mark.partition_count:
+            raise InvalidRequest(f"{name} has {count} partitions, but {mark.partition_count} in the backup")
+        await self._host.restore(TopicPartition(name, mark.partition), mark, restored)

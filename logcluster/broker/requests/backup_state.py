@@ -14,7 +14,8 @@ from logcluster.broker.backup.attempt import MarkedPartition, Marks, StatePage
 from logcluster.broker.backup.clearing import StateClearing
 from logcluster.broker.backup.cloud_queues import CloudQueueBackups
 from logcluster.broker.backup.cuts import AttemptId, LocalCuts
-from logcluster.broker.backup.imports import ImportResult, Pairs, StateImports
+from logcluster.broker.backup.imports import StateImports
+from logcluster.broker.backup.ports import ImportResult, Pairs
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import UNKNOWN, AuditRecord, audited, log_change
 from logcluster.core.catalog.cloud_entries import CloudEntry

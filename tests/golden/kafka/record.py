@@ -25,6 +25,7 @@ from logcluster.api.kafka.connection import KafkaConnection  # noqa: E402
 from logcluster.config import load  # noqa: E402
 from logcluster.devcluster.layout import free_ports  # noqa: E402
 from logcluster.node import Node  # noqa: E402
+from logcluster.node.component_list import COMPONENTS  # noqa: E402
 
 FRAMES = Path(__file__).with_name("frames.jsonl")
 RECORDS = [[number % 2, None, f"k{number}", f"v{number}", [], 1_700_000_000_000 + number] for number in range(4)]
@@ -132,7 +133,7 @@ async def start(stack: AsyncExitStack, directory: str) -> str:
             "listeners.kafka_port": ports.kafka,
             "quorum.voters": voters,
         }
-        nodes.append(Node(load(None, [f"{key}={value}" for key, value in settings.items()])))
+        nodes.append(Node(load(None, [f"{key}={value}" for key, value in settings.items()]), COMPONENTS))
     for node in nodes:
         await stack.enter_async_context(node)
     for node in nodes:

@@ -107,7 +107,7 @@ async def test_a_port_in_use_names_its_setting_and_closes_what_was_built(tmp_pat
         with pytest.raises(InvalidConfig, match=r"listeners\.echo_port"):
             await Node(config_of(tmp_path, ports), components=components).__aenter__()
     assert steps == ["close"]
-    async with Node(config_of(tmp_path, ports)) as node:  # the ports and the data directory were released
+    async with Node(config_of(tmp_path, ports), COMPONENTS) as node:  # the ports and the data directory were released
         assert node.is_started
 
 
@@ -135,5 +135,5 @@ def test_importing_the_node_does_not_load_the_kafka_listener():
 
 
 async def test_the_memory_for_parsed_requests_follows_the_request_budget(tmp_path, ports):
-    async with Node(config_of(tmp_path, ports, "listeners.request_bytes_max=4000000")) as node:
+    async with Node(config_of(tmp_path, ports, "listeners.request_bytes_max=4000000"), COMPONENTS) as node:
         assert node.listeners.lane.boundary.parsed.size_bytes_max == 1_000_000

@@ -21,6 +21,7 @@ from logcluster.config import load
 from logcluster.devcluster.layout import free_ports
 from logcluster.model.ids import Endpoint
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 from logcluster.rpc.lane.network import TcpNetwork
 from logcluster.runtime.clock import SystemClock
 
@@ -55,7 +56,7 @@ class Visited:
             "broker.producer_id_expiration_ms": 1,
             "broker.retention_check_interval_ms": 100,
         }
-        self.node = Node(load(None, [f"{key}={value}" for key, value in settings.items()]))
+        self.node = Node(load(None, [f"{key}={value}" for key, value in settings.items()]), COMPONENTS)
         endpoints = {name: Endpoint(HOST, getattr(ports, name)) for name in PORTS}
         tls = ssl.create_default_context(cafile=self.files.ca_file)
         self.site = traffic.Site(TcpNetwork(), SystemClock(), endpoints, tls)

@@ -12,6 +12,7 @@ from logcluster.broker.requests.access import Operation
 from logcluster.config import load
 from logcluster.devcluster.layout import free_ports
 from logcluster.node import Node
+from logcluster.node.component_list import COMPONENTS
 
 
 async def test_grpc_has_no_service_of_nodes(tmp_path: Path) -> None:
@@ -26,7 +27,7 @@ async def test_grpc_has_no_service_of_nodes(tmp_path: Path) -> None:
         "quorum.voters": f"['0@127.0.0.1:{ports.lane}']",
     }
     config = load(None, [f"{key}={value}" for key, value in settings.items()])
-    async with Node(config), grpc.aio.insecure_channel(f"127.0.0.1:{ports.grpc}") as channel:
+    async with Node(config, COMPONENTS), grpc.aio.insecure_channel(f"127.0.0.1:{ports.grpc}") as channel:
         answers = {path: await answer_of(channel, path) for path in OPERATIONS}
     of_nodes = {path for path, operation in OPERATIONS.items() if operation is Operation.ACT_AS_NODE}
     assert {path for path, code in answers.items() if code is grpc.StatusCode.UNIMPLEMENTED} == of_nodes

@@ -30,7 +30,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.routing.messages import Message
-from logcluster.node.cloud_messages import CloudMessaging
+from logcluster.node.cloud_queues import CloudMessaging
 from logcluster.node.leases import LeasesComponent
 from logcluster.node.queues import Queues
 from tests.support.sim.cloud_queues import CALLER, CloudCluster

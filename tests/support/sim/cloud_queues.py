@@ -5,8 +5,7 @@ from __future__ import annotations
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.internal_topics import CATALOG_TOPIC
-from logcluster.node.cloud_messages import CloudMessaging
-from logcluster.node.cloud_queues import CloudQueues
+from logcluster.node.cloud_queues import CloudMessaging, CloudQueues
 from support.sim.relays import Relays
 
 CALLER = Caller(ANONYMOUS, "sqs", "127.0.0.1", "")
