@@ -193,7 +193,7 @@ def uploads_behind(leader):
 def disk_full(leader):
     space = SimpleNamespace(take=lambda _: DiskSpaceLevel.FULL, lacks_inodes=False)
     leader.patch.setattr(leader.partition.replica, "space", space)
-    leader.patch.setattr(type(leader.leadership.state), "has_successor_with_room", lambda _: False)
+    leader.patch.setattr(type(leader.leadership.state), "has_successor_with_space", lambda _: False)
 
 
 def under_min_isr(leader):
