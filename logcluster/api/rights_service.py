@@ -67,7 +67,12 @@ class RightsServicer(change_servicer(RIGHTS_SERVICE)):  # type: ignore[misc]
             client_id=request.client_id,
         )
         rule = None if explanation.rule is None else acl_to_pb(explanation.rule)
-        return pb.CheckAclResponse(allowed=explanation.is_allowed, rule=rule, reason=explanation.reason)
+        return pb.CheckAclResponse(
+            allowed=explanation.is_allowed,
+            rule=rule,
+            reason=explanation.reason,
+            has_other_cause=explanation.has_other_cause,
+        )
 
     async def DescribeQuotas(  # noqa: N802
         self, request: pb.DescribeQuotasRequest, context: Context

@@ -112,7 +112,7 @@ async def test_a_lock_covers_every_way_to_read_and_loses_nothing(teams):
             async with teams.ann.queue("amqp.own", group="amqp.own") as queue:
                 await queue.read(1, timeout_ms=5_000)
         answer = await teams.root.admin.check_acl(READ, TOPIC, "amqp.own", principal="User:ann")
-        assert not answer.is_allowed and "amqp.payroll" in answer.reason
+        assert not answer.is_allowed and answer.has_other_cause and "amqp.payroll" in answer.reason
     await teams.world.sleep_ms(100)
     assert await read(teams.ann, "amqp.own") == [b"salaries"]
 

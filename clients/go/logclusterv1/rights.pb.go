@@ -1947,7 +1947,9 @@ type CheckAclResponse struct {
 	// The ACL that determines the result. Absent if no ACL matches or ACLs were not consulted.
 	Rule *Acl `protobuf:"bytes,2,opt,name=rule,proto3" json:"rule,omitempty"`
 	// A human-readable explanation of the result.
-	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The operation is denied for a cause other than the ACLs on this resource. `reason` names it.
+	HasOtherCause bool `protobuf:"varint,4,opt,name=has_other_cause,json=hasOtherCause,proto3" json:"has_other_cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2001,6 +2003,13 @@ func (x *CheckAclResponse) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *CheckAclResponse) GetHasOtherCause() bool {
+	if x != nil {
+		return x.HasOtherCause
+	}
+	return false
 }
 
 // The entity to which a quota applies. An absent field is ignored. An empty field selects the
@@ -2834,11 +2843,12 @@ const file_logcluster_v1_rights_proto_rawDesc = "" +
 	"\toperation\x18\x03 \x01(\x0e2\x1b.logcluster.v1.AclOperationR\toperation\x12C\n" +
 	"\rresource_type\x18\x04 \x01(\x0e2\x1e.logcluster.v1.AclResourceTypeR\fresourceType\x12#\n" +
 	"\rresource_name\x18\x05 \x01(\tR\fresourceName\x12\x1b\n" +
-	"\tclient_id\x18\x06 \x01(\tR\bclientId\"l\n" +
+	"\tclient_id\x18\x06 \x01(\tR\bclientId\"\x94\x01\n" +
 	"\x10CheckAclResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12&\n" +
 	"\x04rule\x18\x02 \x01(\v2\x12.logcluster.v1.AclR\x04rule\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xc3\x01\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12&\n" +
+	"\x0fhas_other_cause\x18\x04 \x01(\bR\rhasOtherCause\"\xc3\x01\n" +
 	"\vQuotaEntity\x12\x17\n" +
 	"\x04user\x18\x01 \x01(\tH\x00R\x04user\x88\x01\x01\x12 \n" +
 	"\tclient_id\x18\x02 \x01(\tH\x01R\bclientId\x88\x01\x01\x12\x1d\n" +

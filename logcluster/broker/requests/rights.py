@@ -35,6 +35,8 @@ class Explanation(NamedTuple):
     is_allowed: bool
     rule: Acl | None
     reason: str
+    has_other_cause: bool = False
+    """The denial does not come from the ACLs on this resource."""
 
 
 class RightsRequests:
@@ -107,14 +109,17 @@ class RightsRequests:
         question = Question(name, roles, host, operation, resource_type, resource_name, client_id)
         is_allowed, rule = self._access.explain(question)
         if self._access.must_authenticate(name):
-            return Explanation(False, None, "this node requires authentication")
+            return Explanation(False, None, "this node requires authentication", has_other_cause=True)
         if rights.is_open:
             return Explanation(True, None, "the cluster has no users yet, so all clients have full access")
         if is_allowed and (operation, resource_type) == (AclOperation.READ, ResourceType.TOPIC):
             reader = Caller(name, "", host, "", roles=roles)
             if (lock := self._access.read_lock(reader, resource_name)) is not None:
-                return Explanation(False, None, lock.message)
-        return Explanation(is_allowed, rule, _reason(rights, question, is_allowed, rule))
+                return Explanation(False, None, lock.message, has_other_cause=True)
+        if not is_allowed and rule is None and reads_waiting_records(question):
+            reason = "the topic contains records of all topics, and no ACL allows reading topic '*'"
+            return Explanation(False, None, reason, has_other_cause=True)
+        return Explanation(is_allowed, rule, _reason(question, is_allowed, rule))
 
     def _readable(self, caller: Caller, operation: Operation = Operation.DESCRIBE_CLUSTER) -> RightsImage:
         self._access.check(caller, operation)
@@ -147,14 +152,12 @@ def _parts(principal: str) -> tuple[str, tuple[str, ...]]:
     raise InvalidRequest(f"{principal!r} is not a valid principal", hint="use the form 'User:NAME' or 'Role:NAME'")
 
 
-def _reason(rights: RightsImage, question: Question, is_allowed: bool, rule: Acl | None) -> str:
+def _reason(question: Question, is_allowed: bool, rule: Acl | None) -> str:
     if rule is not None:
         verb = "denies" if rule.permission is Permission.DENY else "allows"
         return f"an ACL for {rule.principal} {verb} it"
     if is_allowed:
         return f"{question.principal} is a super user"
-    if reads_waiting_records(question):
-        return "the topic contains records of all topics, and no ACL allows reading topic '*'"
     if question.principal == ANONYMOUS:
         return "no ACL allows it for anonymous clients; `User:*` admits only authenticated ones"
     return "no ACL allows it"

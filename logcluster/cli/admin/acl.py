@@ -288,6 +288,7 @@ async def check(
                     "rule": None if answer.rule is None else rule_json(answer.rule),
                     "resource": resource_text(resource.resource_type, resource.name),
                     "decided_by": answer.reason if answer.rule is None else rule_text(answer.rule),
+                    "has_other_cause": answer.has_other_cause,
                 }
             )
         if not who and not all(row["allowed"] for row in rows):
@@ -302,8 +303,8 @@ def _print_answers(settings: Settings, rows: Sequence[dict[str, Any]], who: str)
         CommandFailed: An operation is denied. The hint explains how to allow it.
     """
     if settings.is_json:
-        shown_only = ("resource", "decided_by")
-        print_json([{name: value for name, value in row.items() if name not in shown_only} for row in rows])
+        not_in_json = ("resource", "decided_by", "has_other_cause")
+        print_json([{name: value for name, value in row.items() if name not in not_in_json} for row in rows])
     else:
         print_rows(settings, rows, ["allowed", "operation", "resource", "decided_by"])
     refused = [row for row in rows if not row["allowed"]]
@@ -312,7 +313,7 @@ def _print_answers(settings: Settings, rows: Sequence[dict[str, Any]], who: str)
     first = refused[0]
     if first["rule"] is not None:
         hint = "remove the deny ACL with `logcluster acl rm`"
-    elif not first["reason"].startswith("no ACL"):
+    elif first["has_other_cause"]:
         hint = "an ACL on this resource would not change that; see the reason above"
     else:
         name = "" if first["resource_type"] == "cluster" else f" {shlex.quote(first['resource_name'])}"

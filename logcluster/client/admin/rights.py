@@ -104,6 +104,8 @@ class AclDecision:
     """The ACL that determines the result, or `None` if no ACL matches or ACLs do not apply."""
     reason: str
     """An explanation for people."""
+    has_other_cause: bool = False
+    """Whether the operation is denied for a cause other than the ACLs on this resource. `reason` names it."""
 
 
 async def who_am_i(calls: AdminCalls) -> CallerFacts:
@@ -275,7 +277,9 @@ async def check_acl(
         )
     response = await calls.ask(lambda stubs: stubs.rights.CheckAcl, request)
     rule = acl_from_pb(response.rule) if response.HasField("rule") else None
-    return AclDecision(is_allowed=response.allowed, rule=rule, reason=response.reason)
+    return AclDecision(
+        is_allowed=response.allowed, rule=rule, reason=response.reason, has_other_cause=response.has_other_cause
+    )
 
 
 async def set_quotas(

@@ -11,7 +11,7 @@ from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.admin import forwarding
 from logcluster.broker.requests.admin.catalog import operation_of
 from logcluster.broker.requests.admin.rights import CREATE_ACLS
-from logcluster.broker.requests.rights import RightsRequests
+from logcluster.broker.requests.rights import Explanation, RightsRequests
 from logcluster.core.controller.rights_requests import (
     AlterQuotas,
     AlterUser,
@@ -182,6 +182,12 @@ def test_rules_are_found_by_filter() -> None:
         (ROOT, "User:alice", "orders.new", (True, READ, "an ACL for User:alice allows it")),
         (ROOT, "Role:guests", "orders.secret", (False, DENIED, "an ACL for Role:guests denies it")),
         (ROOT, "Role:guests", "orders.new", (False, None, "no ACL allows it")),
+        (
+            ALICE,
+            "",
+            "__timers",
+            (False, None, "the topic contains records of all topics, and no ACL allows reading topic '*'", True),
+        ),
         (ROOT, "User:root", "bills", (True, None, "root is a super user")),
         (
             NOBODY,
@@ -198,7 +204,8 @@ def test_rules_are_found_by_filter() -> None:
     ],
 )
 def test_it_says_who_may_do_what_and_why(caller: Caller, principal: str, name: str, answer: Any) -> None:
-    assert asked().explain(caller, AclOperation.READ, ResourceType.TOPIC, name, principal=principal) == answer
+    found = asked().explain(caller, AclOperation.READ, ResourceType.TOPIC, name, principal=principal)
+    assert found == Explanation(*answer)
 
 
 def test_the_address_of_the_caller_counts_when_it_asks_about_itself() -> None:

@@ -9,6 +9,7 @@ from typing import Any, Self
 import pytest
 
 from logcluster.cli import connection
+from logcluster.client.admin.rights import AclDecision
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.authorizer import Authorizer, Question
 from logcluster.model.acl_filters import AclFilter
@@ -99,13 +100,13 @@ class FakeRights:
         principal: str = "",
         host: str = "",
         client_id: str = "",
-    ) -> SimpleNamespace:
+    ) -> AclDecision:
         users = {
             user.name: User(name=user.name, is_super=user.is_super, roles=user.roles) for user in self.accounts.values()
         }
         question = Question(principal.removeprefix(USER), (), host, operation, resource_type, resource_name, client_id)
         decision = Authorizer(RightsImage(users=users, acls=self.rules)).decide(question)
-        return SimpleNamespace(is_allowed=decision.is_allowed, rule=decision.rule, reason="no ACL allows it")
+        return AclDecision(is_allowed=decision.is_allowed, rule=decision.rule, reason="the rules say so")
 
     async def set_quotas(
         self, changes: Mapping[QuotaKey, Mapping[str, float | None]], *, validate_only: bool = False

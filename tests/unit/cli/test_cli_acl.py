@@ -10,6 +10,7 @@ from fake_rights import FakeRights, use_rights
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app
+from logcluster.client.admin.rights import AclDecision
 from logcluster.model.rights import AclOperation, PatternType, Permission, ResourceType
 
 
@@ -130,7 +131,9 @@ def test_check_says_which_rule_decides(rights: FakeRights) -> None:
 
 def test_check_suggests_no_acl_for_a_denial_that_has_another_reason(rights, monkeypatch):
     async def check_acl(*_, **__):
-        return SimpleNamespace(is_allowed=False, rule=None, reason="this node requires authentication")
+        return AclDecision(
+            is_allowed=False, rule=None, reason="this node requires authentication", has_other_cause=True
+        )
 
     monkeypatch.setattr(type(rights), "check_acl", check_acl)
     shown = run("check", "anonymous", "--operation", "read", "--topic", "orders")

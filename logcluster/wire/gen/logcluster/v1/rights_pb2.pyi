@@ -909,9 +909,12 @@ class CheckAclResponse(_message.Message):
     ALLOWED_FIELD_NUMBER: _builtins.int
     RULE_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    HAS_OTHER_CAUSE_FIELD_NUMBER: _builtins.int
     allowed: _builtins.bool
     reason: _builtins.str
     """A human-readable explanation of the result."""
+    has_other_cause: _builtins.bool
+    """The operation is denied for a cause other than the ACLs on this resource. `reason` names it."""
     @_builtins.property
     def rule(self) -> Global___Acl:
         """The ACL that determines the result. Absent if no ACL matches or ACLs were not consulted."""
@@ -922,10 +925,11 @@ class CheckAclResponse(_message.Message):
         allowed: _builtins.bool = ...,
         rule: Global___Acl | None = ...,
         reason: _builtins.str = ...,
+        has_other_cause: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["rule", b"rule"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["allowed", b"allowed", "reason", b"reason", "rule", b"rule"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["allowed", b"allowed", "has_other_cause", b"has_other_cause", "reason", b"reason", "rule", b"rule"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
