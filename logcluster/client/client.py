@@ -401,7 +401,9 @@ class Client:
         """The interface to list, read, redrive and purge dead letters."""
         context = self._open()
         if self._dead_letters is None:
-            self._dead_letters = DeadLetters(self, context)
+            self._dead_letters = DeadLetters(
+                context, admin=lambda: self.admin, consumer=self.consumer, producer=self.producer
+            )
         return self._dead_letters
 
     @property

@@ -15,14 +15,17 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from logcluster.client.admin.calls import AdminCalls
+from logcluster.client.admin.cluster import Admin
 from logcluster.client.admin.dead_letter_topics import is_cloud_queue
 from logcluster.client.admin.queue_directory import QueueDirectory
 from logcluster.client.admin.topic_readers import first_unread, groups_reading
 from logcluster.client.admin.topics import find_topic
+from logcluster.client.consumer import Consumer
 from logcluster.client.context import Context
+from logcluster.client.producer import Producer
 from logcluster.client.records import ConsumerRecord
 from logcluster.client.redrive.held import is_fifo, key_of
 from logcluster.client.redrive.letter_queues import LetterQueue, QueueSurvey
@@ -63,9 +66,6 @@ from logcluster.record.dead_letters import (
 )
 from logcluster.runtime.fan_out import fan_out
 
-if TYPE_CHECKING:
-    from logcluster.client.client import Client
-
 BATCH_SIZE_BYTES_MAX: Final = 8 << 20
 WHERE: Final = ("reason", "error", "topic", "key")
 _NAMED_BY_DIRECTORY: Final = (*RESOURCE_PREFIXES, *(DEAD_LETTER_TOPICS + prefix for prefix in NAMED_QUEUE_PREFIXES))
@@ -78,8 +78,17 @@ Where = Mapping[str, str]
 class DeadLetters:
     """Operations on the records that groups could not process. Available as `Client.dead_letters`."""
 
-    def __init__(self, client: Client, context: Context) -> None:
-        self._client = client
+    def __init__(
+        self,
+        context: Context,
+        *,
+        admin: Callable[[], Admin],
+        consumer: Callable[..., Consumer],
+        producer: Callable[..., Producer],
+    ) -> None:
+        self._admin = admin
+        self._consumer = consumer
+        self._producer = producer
         self._context = context
         self._surveys: dict[str, Survey] = {}
         self._queue_surveys: dict[str, QueueSurvey] = {}
@@ -108,7 +117,7 @@ class DeadLetters:
             GroupAuthorizationFailed: The caller may not describe the group of an SQS dead-letter queue.
             LogClusterError: A broker did not respond within the client's request timeout.
         """
-        admin = self._client.admin
+        admin = self._admin()
         if topics is None:
             names = {name for name in await admin.list_topics() if name.startswith(DEAD_LETTER_TOPICS)}
             # The list omits topics that the caller may not see; asking for one by name raises the error.
@@ -154,7 +163,7 @@ class DeadLetters:
         """
         is_wanted = _Filter(where)
         try:
-            sources = await locate_all(self._client.admin, group, topic)
+            sources = await locate_all(self._admin(), group, topic)
         except InvalidRequest as error:
             if error.facts.get("reason") == NO_DEAD_LETTER_QUEUE:
                 return
@@ -222,7 +231,7 @@ class DeadLetters:
         """
         if only_group and to is not None:
             raise InvalidRequest("`only_group` and `to` cannot be combined")
-        admin, is_wanted = self._client.admin, _Filter(where)
+        admin, is_wanted = self._admin(), _Filter(where)
         sources = await self._sources(group, topic, select)
         # The original of an AMQP or SQS message is soon deleted, and a copy reaches no other queue.
         requeues = only_group and not await named_queue(admin, group)
@@ -310,7 +319,7 @@ class DeadLetters:
         async def settle(
             source: str | LetterQueue, report: OnProgress | None, dry_run: bool = dry_run
         ) -> DeadLetterReceipt:
-            work = DeadLetterJob(self._client.admin, self._context.clock, "purged", rate=None, on_progress=report)
+            work = DeadLetterJob(self._admin(), self._context.clock, "purged", rate=None, on_progress=report)
             work.limit(select, should_stop)
             return await self._settle(group, source, work, is_wanted, dry_run=dry_run)
 
@@ -333,13 +342,13 @@ class DeadLetters:
         self, group: str, topic: str | None, select: DeadLetterSelection | None
     ) -> Sequence[str | LetterQueue]:
         if select is not None and select.offsets is not None:  # offsets are those of one topic
-            return [await locate(self._client.admin, group, topic)]
-        return await locate_all(self._client.admin, group, topic)
+            return [await locate(self._admin(), group, topic)]
+        return await locate_all(self._admin(), group, topic)
 
     async def _exists(self, topic: str) -> bool:
         """Raises TopicAuthorizationFailed for a topic that is hidden from the caller."""
         try:
-            await self._client.admin.describe_topic(topic)
+            await self._admin().describe_topic(topic)
         except UnknownTopicOrPartition:
             return False
         return True
@@ -351,7 +360,7 @@ class DeadLetters:
         wanted = {partition: span for partition, span in spans.items() if span}
         if not wanted:
             return
-        consumer = self._client.consumer(
+        consumer = self._consumer(
             topic,
             start={partition: span.start for partition, span in wanted.items()},
             until={partition: span.stop for partition, span in wanted.items()},
@@ -367,7 +376,7 @@ class DeadLetters:
 
     async def _cloud_listings(self, name: QueueName) -> builtins.list[DeadLetterListing]:
         try:
-            state = (await LetterQueue.open(self._client.admin, name)).state
+            state = (await LetterQueue.open(self._admin(), name)).state
         except QueueNotFound:
             return []
         listing = DeadLetterListing(
@@ -383,7 +392,7 @@ class DeadLetters:
 
     async def _amqp_listings(self, name: QueueName, directory: QueueDirectory) -> builtins.list[DeadLetterListing]:
         try:
-            holder = await LetterQueue.open(self._client.admin, name)
+            holder = await LetterQueue.open(self._admin(), name)
         except UnknownTopicOrPartition, QueueNotFound:  # deleted since it was listed, or on a standby
             return []
         if holder.has_consumers:  # it may be a busy work queue behind a delay queue
@@ -411,7 +420,7 @@ class DeadLetters:
             self._surveys.pop(topic, None)
             return []
         topic_id = facts.topic_id
-        spans = await self._spans(topic, await self._client.admin.list_offsets(topic), None)
+        spans = await self._spans(topic, await self._admin().list_offsets(topic), None)
         survey = self._surveys.get(topic)
         if survey is None or not survey.describes(topic_id, spans):
             survey = self._surveys[topic] = Survey(topic_id, spans)
@@ -441,7 +450,7 @@ class DeadLetters:
 
     async def _spans(self, topic: str, ends: Sequence[int], within: Mapping[int, range] | None) -> dict[int, range]:
         """The offsets that are in the log and selected, by partition."""
-        begins = await self._client.admin.list_offsets(topic, "earliest")
+        begins = await self._admin().list_offsets(topic, "earliest")
         spans = dict(enumerate(map(range, begins, ends, strict=False)))
         if within is None:
             return spans
@@ -477,7 +486,7 @@ class DeadLetters:
     ) -> AsyncGenerator[DeadLetter]:
         if not await self._exists(topic):
             return
-        undecided = await self._find_undecided(topic, await self._client.admin.list_offsets(topic), work)
+        undecided = await self._find_undecided(topic, await self._admin().list_offsets(topic), work)
         spans = {partition: found.offsets.bounds() for partition, found in undecided.items()}
         async with aclosing(self._records(topic, spans)) as records:
             async for record in records:
@@ -509,7 +518,7 @@ class DeadLetters:
         if holder is not None:
             await holder.check_removal()
         # An earlier call on a topic is fenced when the block is entered, so it writes no mark that is not read below.
-        async with self._client.producer(transactional_id=None if holder else f"{SETTLED_HEADER}:{name}") as producer:
+        async with self._producer(transactional_id=None if holder else f"{SETTLED_HEADER}:{name}") as producer:
             batch: builtins.list[DeadLetter] = []
             size_bytes = 0
             async with aclosing(self._letters(group, source, is_wanted, work)) as letters:
@@ -527,15 +536,15 @@ class DeadLetters:
 
     async def _delete_settled(self, topic: str) -> None:
         """Delete the settled letters and marks at the beginning of each partition, unless they are another's work."""
-        ends = await self._client.admin.list_offsets(topic)
-        unread = await first_unread(self._client.admin, topic, len(ends))
+        ends = await self._admin().list_offsets(topic)
+        unread = await first_unread(self._admin(), topic, len(ends))
         before: dict[tuple[str, int], int] = {}
         for partition, undecided in (await self._find_undecided(topic, ends)).items():
             offset = min(undecided.first_kept_offset, unread.get(partition, ends[partition]))
             if offset > undecided.span.start:
                 before[topic, partition] = offset
         if before:
-            await self._client.admin.delete_records(before)
+            await self._admin().delete_records(before)
 
 
 async def _settle_each(

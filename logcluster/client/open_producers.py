@@ -9,7 +9,8 @@ import asyncio
 import logging
 from contextlib import suppress
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final
+from types import TracebackType
+from typing import Final, Protocol
 
 from logcluster.client.origin import Origin
 from logcluster.client.records import RecordsLost
@@ -17,15 +18,30 @@ from logcluster.runtime.exits import at_exit
 from logcluster.runtime.threads import new_latch
 from logcluster.runtime.time_limit import time_limit
 
-if TYPE_CHECKING:
-    from logcluster.client.producer import Producer
-
 logger = logging.getLogger("logcluster.client")
 
 EXIT_FLUSH_S: Final = 10.0
 """How long the exit of the process waits for the records of one client."""
 _watched: Final[dict[OpenProducers, None]] = {}
 """Strong references: a client that the program has dropped still has to report its records."""
+
+
+class OpenProducer(Protocol):
+    """The methods through which a client flushes and closes a producer."""
+
+    async def __aexit__(
+        self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        """Flush and close."""
+
+    def _close_within(self, timeout_ms: int) -> None:
+        """Limit the close that follows."""
+
+    async def _drain(self) -> None:
+        """Wait until every record sent so far has its outcome."""
+
+    def _unfinished(self) -> list[str]:
+        """Describe the records that would be lost if the process ended now."""
 
 
 class OpenProducers:
@@ -38,18 +54,18 @@ class OpenProducers:
     def __init__(self, origin: Origin, *, watches_exit: bool) -> None:
         self._origin = origin
         self._watches_exit = watches_exit
-        self._producers: dict[Producer, None] = {}
+        self._producers: dict[OpenProducer, None] = {}
         self._has_timed_out = False
         self._reported: list[str] = []
 
-    def add(self, producer: Producer[Any, Any]) -> None:
+    def add(self, producer: OpenProducer) -> None:
         """A producer was opened."""
         self._producers[producer] = None
         if self._watches_exit:
             _watch_exit()
             _watched[self] = None
 
-    def discard(self, producer: Producer[Any, Any]) -> None:
+    def discard(self, producer: OpenProducer) -> None:
         """A producer was closed."""
         self._producers.pop(producer, None)
         if not self._producers:

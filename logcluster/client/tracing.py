@@ -1,8 +1,7 @@
 """OpenTelemetry tracing: a span for each record sent and each record processed, linked through record headers.
 
 This is the only module that knows OpenTelemetry and its messaging conventions, which are not stable yet. It is loaded
-only for `traces=True` and by `logcluster.tracing`. `TracedProducer` replaces `Producer`, so other clients have no
-tracing checks on the path of a record.
+only for `traces=True` and by `logcluster.tracing`.
 
 Invariants: tracing changes no outcome. A record is sent unchanged except for at most two additional headers. A header
 without a valid context is ignored. Checking a result on behalf of a span does not claim the record.
@@ -13,20 +12,15 @@ Sources: W3C Trace Context; OpenTelemetry's semantic conventions for messaging, 
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import lru_cache, partial
 from typing import Any, Final
 
 from logcluster.client.error_text import safe_text
-from logcluster.client.futures import RecordFuture, SentRecords
-from logcluster.client.producer import Producer
-from logcluster.client.records import ConsumerRecord, Headers, RecordAck, RecordsLost, header_pairs
-from logcluster.client.schedules.timing import Timing
-from logcluster.client.send_calls import announced
-from logcluster.client.transactions.transaction import Transaction
-from logcluster.client.typed.producer import TypedProducer
-from logcluster.model.errors import BufferFull, LogClusterError
+from logcluster.client.futures import RecordFuture
+from logcluster.client.records import ConsumerRecord, Headers, header_pairs
+from logcluster.model.errors import LogClusterError
 from logcluster.model.limits import HEADERS_PER_RECORD_MAX
 
 try:
@@ -156,120 +150,7 @@ def _begin_processing_batch(records: Sequence[Any], group: str | None) -> Span:
 # Producing.
 
 
-class TracedProducer(Producer[Any, Any]):
-    """A producer that adds the current trace context to its records. `Client.producer` creates it if tracing is on.
-
-    The span "send TOPIC" ends when its record is acknowledged or fails, whether or not the application waits for that.
-    """
-
-    @announced
-    async def send(  # noqa: PLR0913 - the record's fields
-        self,
-        topic: str,
-        value: Any,
-        key: Any = None,
-        headers: Headers | Mapping[str, bytes | None] | None = None,
-        partition: int | None = None,
-        timestamp_ms: int | None = None,
-        *,
-        deliver_at_ms: int | None = None,
-        delay_ms: int | None = None,
-        ttl_ms: int | None = None,
-        priority: int | None = None,
-        message_id: str | None = None,
-    ) -> RecordAck:
-        """Write one record in a span, which includes any wait for buffer space; see `Producer.send`."""
-        span, pairs = _begin_sending(topic, headers, partition)
-        take = partial(self._take, topic, value, key, pairs, partition, timestamp_ms)
-        timing = Timing(deliver_at_ms, delay_ms, ttl_ms, priority, message_id)._asdict()
-        try:
-            try:
-                future = take(**timing)
-            except BufferFull:
-                with self._failing_if_cancelled(topic):
-                    await self._wait_for_space(value, key)
-                future = take(**timing)
-        except BaseException as error:
-            _end_failed(span, error)
-            raise
-        _end_with_outcome(span, future)
-        return await future
-
-    def send_nowait(  # noqa: PLR0913 - the record's fields
-        self,
-        topic: str,
-        value: Any,
-        key: Any = None,
-        headers: Headers | Mapping[str, bytes | None] | None = None,
-        partition: int | None = None,
-        timestamp_ms: int | None = None,
-        *,
-        deliver_at_ms: int | None = None,
-        delay_ms: int | None = None,
-        ttl_ms: int | None = None,
-        priority: int | None = None,
-        message_id: str | None = None,
-    ) -> RecordFuture:
-        """Buffer one record in a span that ends with its result; see `Producer.send_nowait`."""
-        span, pairs = _begin_sending(topic, headers, partition)
-        try:
-            future = self._take(
-                topic,
-                value,
-                key,
-                pairs,
-                partition,
-                timestamp_ms,
-                deliver_at_ms=deliver_at_ms,
-                delay_ms=delay_ms,
-                ttl_ms=ttl_ms,
-                priority=priority,
-                message_id=message_id,
-            )
-        except BaseException as error:
-            _end_failed(span, error)
-            raise
-        _end_with_outcome(span, future)
-        return future
-
-    @announced
-    async def send_many(
-        self,
-        topic: str,
-        records: Iterable[Any],
-        *,
-        partition: int | None = None,
-        headers: Headers | Mapping[str, bytes | None] = (),
-    ) -> SentRecords:
-        """Write many records in one span, which ends when this call does; see `Producer.send_many`."""
-        span, pairs = _begin_sending(topic, headers, partition)
-        if isinstance(records, Sized):
-            span.set_attribute(RECORD_COUNT, len(records))
-        try:
-            sent = await super().send_many(topic, records, partition=partition, headers=pairs)
-        except BaseException as error:
-            if isinstance(error, RecordsLost):
-                span.set_attribute(RECORD_COUNT, len(error.outcomes))
-            _end_failed(span, error)
-            raise
-        span.set_attribute(RECORD_COUNT, len(sent))
-        span.end()
-        return sent
-
-
-class TracedTransaction(Transaction[Any, Any], TracedProducer):
-    """A transaction that adds the current trace context to its records."""
-
-
-class TypedTracedProducer(TypedProducer, TracedProducer):
-    """A traced producer that first encodes keys and values."""
-
-
-class TypedTracedTransaction(TracedTransaction, TypedTracedProducer):
-    """A traced transaction that first encodes keys and values."""
-
-
-def _begin_sending(
+def begin_sending(
     topic: str, headers: Headers | Mapping[str, bytes | None] | None, partition: int | None
 ) -> tuple[Span, Headers]:
     """Begin a span; returns it with the headers of its records."""
@@ -297,7 +178,7 @@ def _begin_sending(
     return span, [*given, *added]
 
 
-def _end_with_outcome(span: Span, future: RecordFuture) -> None:
+def end_with_outcome(span: Span, future: RecordFuture) -> None:
     """End the span when the record has its outcome; one that records nothing needs no end."""
     if span.is_recording():
         future.add_done_callback(partial(_end, span))
@@ -318,7 +199,7 @@ def _end(span: Span, future: RecordFuture) -> None:
         logger.exception("a span could not be ended")
 
 
-def _end_failed(span: Span, error: BaseException) -> None:
+def end_failed(span: Span, error: BaseException) -> None:
     """Nothing was taken, or not everything was written."""
     _mark_failed(span, error)
     span.end()

@@ -56,7 +56,7 @@ class TransactionalOffsets:
 
     def opened(self) -> None:
         self._opened_ms = self._clock.monotonic_ms()
-        self._undecided.consumers[self] = None
+        self._undecided.consumers[self] = self.ended_without
 
     def decide(self) -> None:
         """It is known whether transactions commit the offsets, or the consumer is closing."""

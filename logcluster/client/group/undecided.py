@@ -10,23 +10,21 @@ Until a transaction names a consumer, nothing says whether transactions will com
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from logcluster.model.transactions import Outcome
-
-if TYPE_CHECKING:
-    from logcluster.client.group.transactional_offsets import TransactionalOffsets
 
 
 class UndecidedConsumers:
     """The undecided consumers of one client.
 
     Attributes:
+        consumers: for each consumer, what to call when a transaction has ended without naming one.
         producers: the transaction timeout of each open transactional producer, in milliseconds.
     """
 
     def __init__(self) -> None:
-        self.consumers: dict[TransactionalOffsets, None] = {}
+        self.consumers: dict[object, Callable[[Outcome], None]] = {}
         self.producers: dict[object, int] = {}
 
     @property
@@ -36,5 +34,5 @@ class UndecidedConsumers:
 
     def ended_without_consumer(self, outcome: Outcome) -> None:
         """The current task has ended a transaction that named no consumer."""
-        for consumer in list(self.consumers):
-            consumer.ended_without(outcome)
+        for on_end in list(self.consumers.values()):
+            on_end(outcome)

@@ -16,7 +16,8 @@ from grpc.aio import AioRpcError
 
 from logcluster.client.connections import call
 from logcluster.client.context import Connect, Context
-from logcluster.client.queue.leases import HeldRecords, Place
+from logcluster.client.queue.delivery import Place
+from logcluster.client.queue.held_records import HeldRecords
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.scope import TaskScope

@@ -6,8 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from logcluster.client.outputs import Input, Outputs
-from logcluster.client.queue.delivery import Delivery
-from logcluster.client.queue.leases import Lease
+from logcluster.client.queue.delivery import Delivery, Lease
 from logcluster.client.records import RecordsLost
 from logcluster.model.errors import LogClusterError
 

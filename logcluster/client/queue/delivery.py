@@ -1,26 +1,24 @@
-"""`Delivery`, a record that a queue worker holds, and the outcomes with which it is settled."""
+"""`Delivery`, a record that a queue worker holds, with its lease and the outcomes with which it is settled."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import wraps
 from inspect import markcoroutinefunction
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar
 
 from logcluster.client.error_text import safe_text
 from logcluster.client.misuse import is_misuse, misuse
 from logcluster.client.outputs import Input, is_neighbours
 from logcluster.client.records import ConsumerRecord, Key_co, Value_co
 from logcluster.client.tracebacks import format_traceback
-from logcluster.model.errors import InvalidRequest
+from logcluster.model.errors import InvalidRequest, LogClusterError
+from logcluster.model.ids import TopicPartition
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.record.priority import priority_of
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
-
-if TYPE_CHECKING:
-    from logcluster.client.queue.leases import Lease
 
 Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, None]])
 DELAY_MS_MAX: Final = 366 * 24 * 60 * 60 * 1000
@@ -262,3 +260,127 @@ def rejected(error: str, reason: str) -> Outcome:
 
 def _text(value: object) -> str:
     return "" if value is None else safe_text(value)
+
+
+class Place:
+    """One partition, and the records of it that this worker holds."""
+
+    __slots__ = ("broker_id", "leader_epoch", "leases", "listed_epoch", "partition", "taken_ms", "topic", "topic_id")
+
+    def __init__(self, topic: str, topic_id: bytes, partition: int) -> None:
+        self.topic = topic
+        self.topic_id = topic_id
+        self.partition = partition
+        self.broker_id = -1
+        """Whose session knows what is held."""
+        self.listed_epoch = 0
+        """The leader epoch in which it knows that. A broker that is elected again has forgotten it."""
+        self.leader_epoch = 0
+        """Of the latest leader that has answered."""
+        self.leases: dict[int, Lease] = {}
+        """By offset."""
+        self.taken_ms: dict[int, int] = {}
+        """By offset, in this order, since when the application has it; kept only where that is limited."""
+
+    @property
+    def name(self) -> TopicPartition:
+        return TopicPartition(self.topic, self.partition)
+
+    def forget(self, lease: Lease, offsets: Iterable[int]) -> None:
+        """These are settled, or not this worker's any more."""
+        leases, taken_ms = self.leases, self.taken_ms
+        for offset in offsets:
+            if leases.get(offset) is lease:
+                del leases[offset]
+                if taken_ms:
+                    taken_ms.pop(offset, None)
+
+
+class Lease:
+    """Records of one partition that were delivered together, with the same delivery history."""
+
+    __slots__ = (
+        "acquired_ms",
+        "asked_ms",
+        "delivery_count",
+        "failure_count",
+        "intended",
+        "last_reason",
+        "leader_epoch",
+        "locked_ms",
+        "outcomes",
+        "owner",
+        "place",
+        "settled_epoch",
+        "transactional",
+    )
+
+    def __init__(
+        self,
+        place: Place,
+        owner: Owner,
+        *,
+        delivery_count: int,
+        failure_count: int = 0,
+        last_reason: str = "",
+        asked_ms: int = 0,
+        acquired_ms: int = 0,
+        leader_epoch: int = 0,
+    ) -> None:
+        self.place = place
+        self.owner = owner
+        self.delivery_count = delivery_count
+        self.failure_count = failure_count
+        self.last_reason = last_reason
+        self.asked_ms = asked_ms
+        """When the request began that they came with: they were handed out after that."""
+        self.acquired_ms = acquired_ms
+        self.leader_epoch = leader_epoch
+        """Of the leader that handed them out."""
+        self.settled_epoch = 0
+        """Of the one that has last done what was said of some of them."""
+        self.locked_ms = acquired_ms
+        """Since when, at least, the lock is counted; moves when it is renewed."""
+        self.outcomes: dict[int, SettleCall] = {}
+        """By offset, the first settlement of each delivery outside of transactions."""
+        self.intended: dict[int, Outcome] = {}
+        """By offset, outcomes of `nack` and `reject` calls that have not been awaited yet. Any thread may add one."""
+        self.transactional: set[int] = set()
+        """Offsets that were passed to a transaction."""
+
+    def holds(self, offset: int) -> bool:
+        """Is this delivery of the record still this worker's, as far as is known?"""
+        return self.place.leases.get(offset) is self
+
+
+class SettleCall:
+    """One settle call for any number of records. `future` completes when all of them have a result."""
+
+    __slots__ = ("count", "deadline_ms", "error", "future", "left", "outcome", "refused_count")
+
+    def __init__(self, future: asyncio.Future[None], outcome: Outcome, *, deadline_ms: int) -> None:
+        self.future = future
+        self.outcome = outcome
+        self.deadline_ms = deadline_ms
+        self.count = 0
+        self.left = 0
+        """Parts without an outcome."""
+        self.refused_count = 0
+        self.error: LogClusterError | None = None
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether brokers have confirmed all of it."""
+        return not self.left and self.error is None
+
+    def end(self) -> None:
+        """One part has its outcome."""
+        self.left -= 1
+        if self.left or self.future.done():
+            return
+        if self.error is None:
+            self.future.set_result(None)
+            return
+        if self.refused_count < self.count:
+            self.error.add_note(f"the other {self.count - self.refused_count} of {self.count} records are settled")
+        self.future.set_exception(self.error)

@@ -13,8 +13,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from logcluster.client.queue.delivery import ACCEPT, RETURN, Outcome
-from logcluster.client.queue.leases import Lease
+from logcluster.client.queue.delivery import ACCEPT, RETURN, Lease, Outcome
 from logcluster.client.queue.settling import Settler, refusal_at
 from logcluster.model.errors import InvalidRecordState, LogClusterError
 from logcluster.model.transactions import TransactionIdentity

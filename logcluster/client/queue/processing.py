@@ -14,8 +14,7 @@ from logcluster.client.handler_limits import call_within, handler_limit
 from logcluster.client.handlers import HandlerRunner
 from logcluster.client.misuse import is_misuse
 from logcluster.client.outputs import Outputs, begin_handling, is_neighbours
-from logcluster.client.queue.delivery import ACCEPT, RETURN, Delivery, Outcome, failure
-from logcluster.client.queue.leases import Lease
+from logcluster.client.queue.delivery import ACCEPT, RETURN, Delivery, Lease, Outcome, failure
 from logcluster.client.records import Key, Value, place_of
 from logcluster.model.errors import ShuttingDown
 from logcluster.runtime.scope import TaskScope

@@ -22,13 +22,13 @@ from logcluster.client.queue.delivery import (
     RENEW,
     RETURN,
     Delivery,
+    Lease,
     Outcome,
     ThreadDelivery,
     failure,
     rejected,
     released,
 )
-from logcluster.client.queue.leases import Lease
 from logcluster.client.queue.options import QueueOptions
 from logcluster.client.queue.outcomes import automatic_outcome, has_outcome, settle_again, take_earlier_intents
 from logcluster.client.queue.processing import DeliveryHandler, Processing

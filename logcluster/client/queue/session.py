@@ -18,9 +18,9 @@ from grpc.aio import AioRpcError
 from logcluster.client.connections import SILENCE_MS
 from logcluster.client.context import Context
 from logcluster.client.long_polls import long_poll
-from logcluster.client.queue.delivery import Delivery, Owner
+from logcluster.client.queue.delivery import Delivery, Lease, Owner, Place
+from logcluster.client.queue.held_records import HeldRecords, held_ranges
 from logcluster.client.queue.inbox import Inbox
-from logcluster.client.queue.leases import HeldRecords, Lease, Place, held_ranges
 from logcluster.client.queue.options import QueueOptions
 from logcluster.client.typed.deliveries import DeliveryDecoder
 from logcluster.model.errors import LogClusterError, RequestTimedOut

@@ -16,8 +16,7 @@ from typing import Final
 
 from logcluster.client.connections import SILENCE_MS, call_patiently
 from logcluster.client.context import Context
-from logcluster.client.queue.delivery import ACCEPT, RENEW, Outcome
-from logcluster.client.queue.leases import Lease, Place
+from logcluster.client.queue.delivery import ACCEPT, RENEW, Lease, Outcome, Place, SettleCall
 from logcluster.model.errors import (
     InvalidRecordState,
     LogClusterError,
@@ -44,39 +43,6 @@ GATHER_MS: Final = 25
 """A busy worker sends the accepts of its handlers at most this often."""
 GATHERED_MAX: Final = 500
 """This many are sent at once, well before handlers have to wait for confirmations."""
-
-
-class SettleCall:
-    """One settle call for any number of records. `future` completes when all of them have a result."""
-
-    __slots__ = ("count", "deadline_ms", "error", "future", "left", "outcome", "refused_count")
-
-    def __init__(self, future: asyncio.Future[None], outcome: Outcome, *, deadline_ms: int) -> None:
-        self.future = future
-        self.outcome = outcome
-        self.deadline_ms = deadline_ms
-        self.count = 0
-        self.left = 0
-        """Parts without an outcome."""
-        self.refused_count = 0
-        self.error: LogClusterError | None = None
-
-    @property
-    def is_confirmed(self) -> bool:
-        """Whether brokers have confirmed all of it."""
-        return not self.left and self.error is None
-
-    def end(self) -> None:
-        """One part has its outcome."""
-        self.left -= 1
-        if self.left or self.future.done():
-            return
-        if self.error is None:
-            self.future.set_result(None)
-            return
-        if self.refused_count < self.count:
-            self.error.add_note(f"the other {self.count - self.refused_count} of {self.count} records are settled")
-        self.future.set_exception(self.error)
 
 
 class Part:

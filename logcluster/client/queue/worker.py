@@ -18,9 +18,9 @@ from logcluster.client.fetching.stalls import Stalls
 from logcluster.client.handler_limits import exceeded
 from logcluster.client.queue.background_renewal import BackgroundRenewal
 from logcluster.client.queue.confirming import Confirming
-from logcluster.client.queue.delivery import RENEW, RETURN, Delivery, Outcome, Owner, failure
+from logcluster.client.queue.delivery import RENEW, RETURN, Delivery, Lease, Outcome, Owner, Place, failure
+from logcluster.client.queue.held_records import OLD_MS, HeldRecords, ranges_of
 from logcluster.client.queue.inbox import Inbox
-from logcluster.client.queue.leases import OLD_MS, HeldRecords, Lease, Place, ranges_of
 from logcluster.client.queue.options import QueueOptions
 from logcluster.client.queue.session import Session
 from logcluster.client.queue.settling import Settler

@@ -7,7 +7,7 @@ assigns the next one. After a missing response, the instance initializes again, 
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakKeyDictionary
 
 from logcluster.client.context import Context
@@ -25,7 +25,6 @@ from logcluster.wire.transaction_identity import OUTCOME_TO_MESSAGE, transaction
 
 if TYPE_CHECKING:
     from logcluster.client.group.transactional_offsets import TransactionalOffsets
-    from logcluster.client.transactions.transaction import Transaction
 
 logger = logging.getLogger("logcluster.client")
 
@@ -34,7 +33,14 @@ ABORT_MS_MAX: Final = 5_000
 need not wait: the next transaction aborts the one before it, or its timeout does."""
 
 
-class Instance:
+class Settling(Protocol):
+    """A transaction, as the next one sees it."""
+
+    async def settle(self) -> object:
+        """Find out the outcome of a commit that got no response."""
+
+
+class Instance[Transaction: Settling]:
     """The state that the successive transactions of one producer share.
 
     Attributes:
@@ -50,8 +56,8 @@ class Instance:
 
     def __init__(self, transactional_id: str, *, timeout_ms: int, context: Context, is_prepared: bool = False) -> None:
         self.transactional_id = transactional_id
-        self.current: Transaction[Any, Any] | None = None
-        self.doubtful: Transaction[Any, Any] | None = None
+        self.current: Transaction | None = None
+        self.doubtful: Transaction | None = None
         self.consumers: WeakKeyDictionary[TransactionalOffsets, bool] = WeakKeyDictionary()
         self.unnamed_abort_ms: int | None = None
         self.prepared = pb.PreparedRecords()
@@ -117,7 +123,7 @@ class Instance:
             self.transactional_id, answer.producer_id, answer.producer_epoch
         )
 
-    async def begin(self, transaction: Transaction[Any, Any]) -> TransactionIdentity:
+    async def begin(self, transaction: Transaction) -> TransactionIdentity:
         """Give a transaction its identity, once it is known how the one before it ended.
 
         Raises:
@@ -150,7 +156,7 @@ class Instance:
             raise
         return identity
 
-    def release(self, transaction: Transaction[Any, Any], *, unused: TransactionIdentity | None = None) -> None:
+    def release(self, transaction: Transaction, *, unused: TransactionIdentity | None = None) -> None:
         """The transaction is not open any more.
 
         Args:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from logcluster.client.context import Context
 from logcluster.client.records import ConsumerRecord
@@ -159,7 +159,9 @@ class PreparedTransaction:
 
     async def _append(self) -> None:
         """Take the token as transactional id, and write what it stands for."""
-        instance = Instance(self._token, timeout_ms=TIMEOUT_MS, context=self._context, is_prepared=True)
+        instance = Instance[Transaction[Any, Any]](
+            self._token, timeout_ms=TIMEOUT_MS, context=self._context, is_prepared=True
+        )
         await instance.start()
         records = list(_records(instance.prepared))
         if not records:

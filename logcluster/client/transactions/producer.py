@@ -38,7 +38,9 @@ class TransactionalProducer(Producer[Any, Any]):
     def _start_over(self) -> None:
         super()._start_over()
         assert self._options.transactional_id is not None
-        self._instance = Instance(self._options.transactional_id, timeout_ms=self._timeout_ms, context=self._context)
+        self._instance: Instance[Transaction[Any, Any]] = Instance(
+            self._options.transactional_id, timeout_ms=self._timeout_ms, context=self._context
+        )
 
     async def __aenter__(self) -> Self:
         """Begin to use the transactional id; whoever used it before is fenced."""

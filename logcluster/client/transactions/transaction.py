@@ -84,7 +84,7 @@ class Transaction(Producer[Value, Key]):
         options: AccumulatorOptions,
         *,
         context: Context,
-        instance: Instance,
+        instance: Instance[Transaction[Any, Any]],
         consumer: GroupConsumer | None,
         prepare: bool = False,
     ) -> None:

@@ -12,9 +12,8 @@ from itertools import takewhile
 from typing import Any, Final
 
 from logcluster.client.context import Context
-from logcluster.client.queue.delivery import RETURN, Delivery, Outcome, rejected
+from logcluster.client.queue.delivery import RETURN, Delivery, Lease, Outcome, rejected
 from logcluster.client.queue.inbox import Inbox
-from logcluster.client.queue.leases import Lease
 from logcluster.client.typed.formats import Formats
 from logcluster.client.typed.lookups import RETRY_MS, look_up, look_up_once
 from logcluster.codecs.protocols import LookupNeeded

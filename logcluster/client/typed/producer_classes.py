@@ -32,8 +32,8 @@ def create_producer(
 def _classes(*, is_typed: bool, is_traced: bool) -> tuple[type[Producer[Any, Any]], type[Transaction[Any, Any]]]:
     if not is_traced:
         return (TypedProducer, TypedTransaction) if is_typed else (Producer, Transaction)
-    from logcluster.client import tracing
+    from logcluster.client import traced_producers
 
     if is_typed:
-        return tracing.TypedTracedProducer, tracing.TypedTracedTransaction
-    return tracing.TracedProducer, tracing.TracedTransaction
+        return traced_producers.TypedTracedProducer, traced_producers.TypedTracedTransaction
+    return traced_producers.TracedProducer, traced_producers.TracedTransaction

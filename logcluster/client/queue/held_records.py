@@ -7,107 +7,12 @@ twice, the later delivery counts.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from logcluster.model.ids import TopicPartition
-
-if TYPE_CHECKING:
-    from logcluster.client.queue.delivery import Delivery, Outcome, Owner
-    from logcluster.client.queue.settling import SettleCall
+from logcluster.client.queue.delivery import Delivery, Lease, Place
 
 OLD_MS: Final = 60_000
 """Records that the application has had for so long are reported."""
-
-
-class Place:
-    """One partition, and the records of it that this worker holds."""
-
-    __slots__ = ("broker_id", "leader_epoch", "leases", "listed_epoch", "partition", "taken_ms", "topic", "topic_id")
-
-    def __init__(self, topic: str, topic_id: bytes, partition: int) -> None:
-        self.topic = topic
-        self.topic_id = topic_id
-        self.partition = partition
-        self.broker_id = -1
-        """Whose session knows what is held."""
-        self.listed_epoch = 0
-        """The leader epoch in which it knows that. A broker that is elected again has forgotten it."""
-        self.leader_epoch = 0
-        """Of the latest leader that has answered."""
-        self.leases: dict[int, Lease] = {}
-        """By offset."""
-        self.taken_ms: dict[int, int] = {}
-        """By offset, in this order, since when the application has it; kept only where that is limited."""
-
-    @property
-    def name(self) -> TopicPartition:
-        return TopicPartition(self.topic, self.partition)
-
-    def forget(self, lease: Lease, offsets: Iterable[int]) -> None:
-        """These are settled, or not this worker's any more."""
-        leases, taken_ms = self.leases, self.taken_ms
-        for offset in offsets:
-            if leases.get(offset) is lease:
-                del leases[offset]
-                if taken_ms:
-                    taken_ms.pop(offset, None)
-
-
-class Lease:
-    """Records of one partition that were delivered together, with the same delivery history."""
-
-    __slots__ = (
-        "acquired_ms",
-        "asked_ms",
-        "delivery_count",
-        "failure_count",
-        "intended",
-        "last_reason",
-        "leader_epoch",
-        "locked_ms",
-        "outcomes",
-        "owner",
-        "place",
-        "settled_epoch",
-        "transactional",
-    )
-
-    def __init__(
-        self,
-        place: Place,
-        owner: Owner,
-        *,
-        delivery_count: int,
-        failure_count: int = 0,
-        last_reason: str = "",
-        asked_ms: int = 0,
-        acquired_ms: int = 0,
-        leader_epoch: int = 0,
-    ) -> None:
-        self.place = place
-        self.owner = owner
-        self.delivery_count = delivery_count
-        self.failure_count = failure_count
-        self.last_reason = last_reason
-        self.asked_ms = asked_ms
-        """When the request began that they came with: they were handed out after that."""
-        self.acquired_ms = acquired_ms
-        self.leader_epoch = leader_epoch
-        """Of the leader that handed them out."""
-        self.settled_epoch = 0
-        """Of the one that has last done what was said of some of them."""
-        self.locked_ms = acquired_ms
-        """Since when, at least, the lock is counted; moves when it is renewed."""
-        self.outcomes: dict[int, SettleCall] = {}
-        """By offset, the first settlement of each delivery outside of transactions."""
-        self.intended: dict[int, Outcome] = {}
-        """By offset, outcomes of `nack` and `reject` calls that have not been awaited yet. Any thread may add one."""
-        self.transactional: set[int] = set()
-        """Offsets that were passed to a transaction."""
-
-    def holds(self, offset: int) -> bool:
-        """Is this delivery of the record still this worker's, as far as is known?"""
-        return self.place.leases.get(offset) is self
 
 
 class HeldRange(NamedTuple):
