@@ -30,7 +30,7 @@ from chaos.security import Security, deployed_super_user
 from chaos.sets import scenarios_named
 from chaos.soak import soak_scenario
 from chaos.targets import TARGETS, make_target
-from logcluster.cli.command import OutputFormat
+from logcluster.cli.global_options import OutputFormat
 from logcluster.devcluster.layout import PORT_STEP
 from logcluster.model.errors import LogClusterError
 

@@ -38,7 +38,8 @@ from chaos.node_links import Links
 from chaos.node_store import JournalStore
 from chaos.node_transport import LinkNetwork
 from chaos.parents import die_with_parent
-from logcluster.config import NodeConfig, load
+from logcluster.config import load
+from logcluster.config.node import NodeConfig
 from logcluster.model import probes
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint

@@ -13,7 +13,7 @@ from typing import Any, Final
 import yaml
 from msgspec import inspect
 
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.config.overrides import setting_types
 from logcluster.config.sections import PORT_KEYS
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 from fuzz.target import Target
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import EMPTY
+from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
     BrokerChangeRecord,
     ClusterRecord,
@@ -69,7 +70,9 @@ def read_snapshot(data: bytes) -> None:
     whole, pieces = _read(lambda: decode_snapshot(data, offset=5, term=1)), _read(in_pieces)
     if pieces is not None:
         assert whole is not None, "stepwise decoding must be equally strict"
-        assert list(whole.to_records()) == list(pieces.to_records()), "stepwise decoding must produce the same image"
+        assert list(image_records(whole)) == list(image_records(pieces)), (
+            "stepwise decoding must produce the same image"
+        )
 
 
 def _records() -> list[MetadataRecord]:

@@ -21,7 +21,7 @@ from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerLifecycle
 from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.replication.replica_manager import ReplicaManager
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.rpc.grpc_carrier import GrpcServer
 from logcluster.rpc.http import Page, json_page

@@ -9,7 +9,8 @@ from logcluster.broker.requests.transactions import TransactionHost
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TOPIC_ID_SIZE_BYTES, TopicId, TopicIdPartition
 from logcluster.model.limits import TRANSACTION_PARTICIPANTS_MAX
-from logcluster.model.transactions import RefusalReport, ReportRefusals
+from logcluster.model.transaction_ports import ReportRefusals
+from logcluster.model.transactions import RefusalReport
 from logcluster.wire.gen.logcluster.internal.v1 import (
     transactions_pb2 as internal_pb,
     transactions_pb2_grpc as internal,

@@ -13,10 +13,11 @@ import typer
 
 from logcluster.apps.apply.document import InvalidValueError, Problem
 from logcluster.apps.apply.reading import FileFormat, decode, read_documents
-from logcluster.cli.command import CommandFailed, Settings, command, exit_code_of
+from logcluster.cli.command import CommandFailed, command, exit_code_of
 from logcluster.cli.connection import CONNECT_TIMEOUT_MS, bootstrap_of, open_client
 from logcluster.cli.failures import failure_of
 from logcluster.cli.file_text import read_whole_file
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_json, progress
 from logcluster.cli.passwords import FILE_BYTES_MAX as PASSWORD_BYTES_MAX, STANDARD_INPUT
 from logcluster.cli.terminal import echo

@@ -14,7 +14,8 @@ from logcluster.apps.apply.execution import Execution, Status
 from logcluster.apps.apply.spec import Kind
 from logcluster.cli.admin.acl_text import rule_json
 from logcluster.cli.client_advice import command_hint
-from logcluster.cli.command import CommandFailed, Settings
+from logcluster.cli.command import CommandFailed
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_json
 from logcluster.cli.terminal import echo
 from logcluster.core.rights.wording import rule_text

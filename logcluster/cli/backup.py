@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.admin.group_text import count_text, time_text
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_json, print_table, progress, require_yes
 from logcluster.cli.positions import say_local_day, time_ms
 from logcluster.cli.values import duration_ms, settings_map

@@ -7,15 +7,23 @@ silent if the cluster does not respond.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
+from logcluster.cli.global_options import (
+    GLOBAL_OPTIONS,
+    Settings,
+    command_path,
+    initial_settings,
+    with_options,
+    with_profile,
+)
+
 if TYPE_CHECKING:
-    from logcluster.cli.command import Settings
     from logcluster.client.admin.rights import UserFacts
     from logcluster.client.client import Client
     from logcluster.core.metadata.config_keys import ConfigKey
@@ -101,18 +109,6 @@ def complete_principals(context: typer.Context, incomplete: str) -> Offered:
         return [*users, *((ROLE + role, "") for role in await _roles(client)), (EVERYBODY, "all users")]
 
     return _ask(context, incomplete, ask)
-
-
-def complete_profiles(incomplete: str) -> Offered:
-    """Profiles, with their addresses."""
-    from logcluster.client.profiles.store import profiles_path, read_profiles
-    from logcluster.model.errors import LogClusterError
-
-    try:
-        profiles = read_profiles(profiles_path(os.environ))
-    except LogClusterError:
-        return []
-    return _beginning_with(incomplete, [(name, one.bootstrap or "") for name, one in profiles.by_name.items()])
 
 
 def complete_operations(incomplete: str) -> Offered:
@@ -234,10 +230,6 @@ def _ask(context: typer.Context, incomplete: str, question: Callable[[Client], A
 
 def _settings(context: typer.Context) -> Settings:
     """The global options as far as they are typed already."""
-    from dataclasses import replace
-
-    from logcluster.cli.command import GLOBAL_OPTIONS, command_path, initial_settings, with_options, with_profile
-
     contexts: list[Any] = [context]
     while contexts[-1].parent is not None:
         contexts.append(contexts[-1].parent)

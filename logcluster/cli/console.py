@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.connection import bootstrap_of, registry_url_of, web_connect_timeout_ms
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note
 from logcluster.cli.passwords import login_options
 from logcluster.cli.web_server import (

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.command import BOOTSTRAP_DEFAULT, ExitCode, Settings, command, new_group
+from logcluster.cli.command import ExitCode, command, new_group
 from logcluster.cli.completion import complete_local_brokers
 from logcluster.cli.dev_applications import (
     application_lines,
@@ -29,8 +29,10 @@ from logcluster.cli.dev_applications import (
     warn_of_taken_ports,
 )
 from logcluster.cli.dev_profile import profile_conflict, warn_of_profile
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_json, print_rows, progress
 from logcluster.cli.terminal import echo
+from logcluster.client.profiles.settings import BOOTSTRAP_DEFAULT
 
 if TYPE_CHECKING:
     from logcluster.devcluster.state import DevCluster

@@ -7,13 +7,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from logcluster.cli.command import BOOTSTRAP_DEFAULT, Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.server_extra import require_server_extra
+from logcluster.client.profiles.settings import BOOTSTRAP_DEFAULT
 from logcluster.model.caller import NODE_USER
 from logcluster.model.errors import LogClusterError
 
 if TYPE_CHECKING:
-    from logcluster.config import NodeConfig
+    from logcluster.config.node import NodeConfig
 
 CONFIG_VARIABLE: Final = "LOGCLUSTER_CONFIG"
 SECRET_VARIABLE: Final = "LOGCLUSTER_SECURITY_SECRET_FILE"

@@ -14,8 +14,8 @@ from typing import Any, Protocol
 
 import typer
 
-from logcluster.cli.command import Settings
 from logcluster.cli.failures import silence
+from logcluster.cli.global_options import Settings
 from logcluster.cli.terminal import echo, echo_json
 from logcluster.model.printable import printable
 

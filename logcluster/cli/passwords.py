@@ -11,7 +11,8 @@ from typing import Any, Final
 
 import typer
 
-from logcluster.cli.command import CommandFailed, ExitCode, Settings
+from logcluster.cli.failures import CommandFailed, ExitCode
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import ask
 
 TERMINAL: Final = "/dev/tty"

@@ -12,8 +12,8 @@ from typing import Annotated, Any
 
 import typer
 
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
-from logcluster.cli.completion import complete_profiles
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
+from logcluster.cli.global_options import Settings, complete_profiles
 from logcluster.cli.output import done, note, print_facts, print_rows
 from logcluster.client.profiles.document import KEYS, Profiles, check_name, format_profiles, keys_of, profile_from
 from logcluster.client.profiles.resolver import NODE_VARIABLES, PROFILE_VARIABLE, unknown_profile

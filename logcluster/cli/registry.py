@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.connection import bootstrap_of, open_client, web_connect_timeout_ms
+from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import with_node_login
 from logcluster.cli.output import note
 from logcluster.cli.web_server import (

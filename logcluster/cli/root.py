@@ -15,8 +15,9 @@ from typing import Annotated, Any, Final, NamedTuple
 
 import typer
 
-from logcluster.cli.command import Settings, report_os_error, taking_global_options
+from logcluster.cli.command import report_os_error, taking_global_options
 from logcluster.cli.failures import silence
+from logcluster.cli.global_options import Settings
 from logcluster.cli.help_layout import Group
 from logcluster.cli.local_node import CONFIG_VARIABLE
 from logcluster.cli.terminal import echo

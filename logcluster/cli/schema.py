@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from logcluster.cli.admin.group_text import count_text
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import registry_url_of
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_json, print_rows, require_yes
 from logcluster.cli.passwords import login_options
 from logcluster.cli.schema_files import read_export, read_schema

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
-from logcluster.cli.command import Settings
 from logcluster.cli.failures import CommandFailed, ExitCode, flush_or_silence
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done
 
 if TYPE_CHECKING:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from logcluster.config.node import NodeConfig
 from logcluster.config.sections import (
     PORT_MAX,
     PROCESS_ID_STEP,
@@ -21,9 +22,6 @@ from logcluster.core.mqtt.topics import TopicMap
 from logcluster.core.rights.principal_rules import PrincipalRules
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.tiering.location import URL_HINT, is_valid_endpoint, parse_bucket_url, parse_folder_url
-
-if TYPE_CHECKING:
-    from logcluster.config import NodeConfig
 
 Conflict = tuple[set[str], InvalidConfig]
 """The keys that conflict, and the error."""

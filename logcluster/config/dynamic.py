@@ -18,8 +18,8 @@ from typing import Any, Final, get_type_hints
 
 import msgspec
 
-from logcluster.config import NodeConfig
 from logcluster.config.checks import find_conflicts
+from logcluster.config.node import NodeConfig
 from logcluster.config.sections import Scope
 from logcluster.config.values import expected, section_types, shown
 from logcluster.core.metadata.config_keys import parse_value, unit_hint

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 
-from logcluster.config import NodeConfig
 from logcluster.config.dynamic import Resolved, all_settings
+from logcluster.config.node import NodeConfig
 
 Selected = TypeVar("Selected")
 

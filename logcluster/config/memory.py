@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from logcluster.config import NodeConfig
 from logcluster.config.dynamic import all_settings, with_values
+from logcluster.config.node import NodeConfig
 from logcluster.config.pools import DISK_POOLS, PoolsSection
 from logcluster.model.limits import MIB
 

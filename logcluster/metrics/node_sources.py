@@ -11,8 +11,8 @@ import psutil
 from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.storage_quotas import StorageQuotas
-from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
+from logcluster.config.node import NodeConfig
 from logcluster.metrics.exposition import Sink, Source
 from logcluster.model.rights import QUOTA_NAMES, STORAGE_BYTES
 from logcluster.rpc.lane.server import LaneServer

@@ -1,15 +1,9 @@
-"""The identity and outcome of a transaction, and the request that adds participants to it."""
+"""The identity and outcome of a transaction, and the batches that leaders have refused in it."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
-
-from logcluster.model.ids import TopicIdPartition
-
-if TYPE_CHECKING:
-    from logcluster.model.queues import QueuePartitionKey
+from typing import Final, Literal, NamedTuple
 
 Outcome = Literal["commit", "abort"]
 _UUID: Final = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -48,35 +42,6 @@ class TransactionIdentity(NamedTuple):
     producer_id: int
     producer_epoch: int
     number: int = 0
-
-
-class AddToTransaction(Protocol):
-    """A request to a transaction's coordinator to add partitions, groups and queues to the transaction."""
-
-    async def __call__(
-        self,
-        transaction: TransactionIdentity,
-        *,
-        partitions: Sequence[TopicIdPartition] = (),
-        groups: Sequence[str] = (),
-        queues: Sequence[QueuePartitionKey] = (),
-        is_announced: bool = False,
-        timeout_ms: int,
-    ) -> int:
-        """Return the number of the transaction when it is committed; nothing may be written for it before.
-
-        Args:
-            is_announced: its producer has named them to the coordinator before; otherwise they are refused.
-
-        Raises:
-            InvalidTransactionState: the producer has not, or not for this transaction.
-            ProducerFenced: another instance uses the transactional id.
-            TransactionAborted: the coordinator has aborted this transaction.
-            InvalidProducerEpoch: the transaction is over.
-            LogClusterError: the coordinator could not be asked; the outcome is unknown, and asking again is harmless.
-        Cancellation: they may be part of it.
-        """
-        ...
 
 
 class RefusedBatch(NamedTuple):
@@ -123,16 +88,3 @@ class RefusalReport(NamedTuple):
     refusals: Refusals
     is_announced: bool = False
     unauthorized_principal: str | None = None
-
-
-class ReportRefusals(Protocol):
-    """A request to a transaction's coordinator to record refused batches."""
-
-    async def __call__(self, report: RefusalReport, *, timeout_ms: int) -> None:
-        """Return when the transaction can no longer commit without the batches.
-
-        Raises:
-            LogClusterError: the coordinator could not be reached. Repeating the report is harmless.
-        Cancellation: it may be recorded.
-        """
-        ...

@@ -22,9 +22,9 @@ from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerLifecycle
 from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.replication.replica_manager import ReplicaManager
-from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
 from logcluster.config.memory import scaled_to_memory
+from logcluster.config.node import NodeConfig
 from logcluster.core.controller.bulk_changes import CHANGES_PER_ENTRY_MAX
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.model.errors import LogClusterError

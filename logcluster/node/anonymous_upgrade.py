@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import grpc
 
 from logcluster.broker.rebuild.stored_metadata import stored_image
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.core.metadata.image import EMPTY, MetadataImage
 from logcluster.core.rights.anonymous import anonymous_copies, anonymous_grants
 from logcluster.core.rights.wording import rule_text

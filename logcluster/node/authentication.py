@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, Self
 from logcluster.api.authentication_service import AuthenticationServicer
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.broker.authentication.key_seals import KeySeals
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.config.sections import SecuritySection
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.node.component import RpcServer

@@ -11,7 +11,7 @@ from logcluster.api.usage_service import UsageServicer
 from logcluster.broker.balance.balancer import Balancer
 from logcluster.broker.balance.planning import Planning
 from logcluster.broker.balance.voters import VoterHandover
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.core.balance.inputs import BalanceSettings
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.metrics.exposition import Sink

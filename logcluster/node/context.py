@@ -22,12 +22,12 @@ from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
-from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
+from logcluster.config.node import NodeConfig
 from logcluster.core.health.evidence import Evidence
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.rights.shared_connections import SharedConnections
-from logcluster.model.transactions import AddToTransaction
+from logcluster.model.transaction_ports import AddToTransaction
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.component import Component, Components
 from logcluster.node.quorum import NodeQuorum

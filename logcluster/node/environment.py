@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from logcluster.config import NodeConfig
 from logcluster.config.live import LiveSettings
+from logcluster.config.node import NodeConfig
 from logcluster.objects.store import ObjectStore
 from logcluster.rpc.lane.network import LaneNetwork
 from logcluster.runtime.clock import Clock

@@ -8,8 +8,8 @@ import signal
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 
-from logcluster.config import NodeConfig
 from logcluster.config.dynamic import with_values
+from logcluster.config.node import NodeConfig
 from logcluster.model.errors import LogClusterError
 from logcluster.node import Node
 from logcluster.node.component_list import COMPONENTS

@@ -21,7 +21,7 @@ from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.raft.peer import RaftStub, StubRaftPeer
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.metadata import QuorumRequests
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.raft.config import RaftConfig

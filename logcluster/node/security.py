@@ -11,7 +11,7 @@ from typing import Final, Self
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.audit import Refusals
 from logcluster.broker.requests.request_sizes import large_request_refusal
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.principal_rules import PrincipalRules
 from logcluster.observability import logs

@@ -15,9 +15,9 @@ from logcluster.overview.scraped_metrics import NODE_OPEN, TIERING_PROBLEMS
 from logcluster.overview.settings_checks import node_settings
 
 if TYPE_CHECKING:
+    from logcluster.overview.rows import BrokerRow, PartitionCounts, View
     from logcluster.overview.snapshot import BrokerSnapshot, Snapshot
     from logcluster.overview.steps import Steps
-    from logcluster.overview.view import BrokerRow, PartitionCounts, View
 
 DISK_FREE_SHARE_MIN: Final = 0.1
 LOOP_LAG_MS_MAX: Final = 500.0

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from logcluster.overview.steps import Steps, each
 
 if TYPE_CHECKING:
+    from logcluster.overview.rows import View
     from logcluster.overview.snapshot import Snapshot
-    from logcluster.overview.view import View
 
 SPAN_MS: Final = 3_600_000
 SPACING_MS_MIN: Final = 4_000

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from logcluster.client.client import Client
     from logcluster.overview.cluster_checks import Check
     from logcluster.overview.node_pages import NodePages
+    from logcluster.overview.rows import View
     from logcluster.overview.snapshot import GroupSnapshot, Snapshot
-    from logcluster.overview.view import View
     from logcluster.runtime.clock import Clock
 
 INTERVAL_MS: Final = 5_000

@@ -10,7 +10,7 @@ import resource
 from dataclasses import dataclass
 from typing import Final
 
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.model.limits import RELAYED_DESCRIPTORS
 from logcluster.runtime.event_log import get_logger
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 import msgspec
 
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.node import Node

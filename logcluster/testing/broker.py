@@ -8,7 +8,7 @@ from contextvars import copy_context
 from random import Random
 from typing import TypeVar
 
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.node import Node
 from logcluster.node.component_list import COMPONENTS
 from logcluster.runtime.clock import SystemClock

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from logcluster import config
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.devcluster.layout import NodePorts, Settings
 from logcluster.model.errors import InvalidConfig
 from logcluster.testing.network import HOST

@@ -129,7 +129,7 @@ def snapshot_to_pb(image: MetadataImage) -> pb.MetadataSnapshot:
     """Write a whole image; its offset and term travel beside it."""
     return pb.MetadataSnapshot(
         version=image.feature_level,
-        records=_written(image.to_records()),
+        records=_written(image_records(image)),
         deleted_topic_ids=list(image.deleted_topic_ids),
     )
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from logcluster.client.queue.delivery import Delivery
-from logcluster.client.queue.leases import Lease
+from logcluster.client.queue.delivery import Delivery, Lease
 from logcluster.client.queue.queue import Queue
 from logcluster.model.errors import LogClusterError
 from logcluster.workloads.records import key_of

@@ -14,8 +14,8 @@ from itertools import pairwise
 import msgspec
 from msgspec import inspect
 
-from logcluster.config import NodeConfig
 from logcluster.config.dynamic import all_settings
+from logcluster.config.node import NodeConfig
 from logcluster.config.sections import Scope
 from logcluster.config.values import section_types
 from logcluster.core.metadata.config_keys import INT64_MAX, ConfigKey

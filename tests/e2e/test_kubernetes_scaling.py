@@ -9,7 +9,7 @@ import pytest
 
 from logcluster.apps.kubernetes.claim import set_aside_decommissioned
 from logcluster.apps.kubernetes.shrink import APPROVED
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.kubernetes.commands import kubernetes_prepare
 from logcluster.devcluster.processes import ProcessState
 from logcluster.testing import Cluster

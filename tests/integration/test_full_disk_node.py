@@ -13,7 +13,8 @@ from data_plane_world import eventually
 
 import logcluster
 from chaos.targets.base import FILLER_FILE, SmallFilesystems, take_space, why_no_mounts
-from logcluster.config import NodeConfig, load
+from logcluster.config import load
+from logcluster.config.node import NodeConfig
 from logcluster.devcluster.layout import free_ports
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.limits import MIB

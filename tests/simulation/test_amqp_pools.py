@@ -13,7 +13,7 @@ from support.sim.teams import ANN, BOB, ROOT
 from logcluster.api.amqp.consumers import Consumers
 from logcluster.broker.catalog import client as catalog_client, writer
 from logcluster.broker.queues import bodies, log_reader
-from logcluster.broker.relay.consuming.holders import DurableHolder
+from logcluster.broker.relay.consuming.attachment import DurableHolder
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.errors import LimitExceeded, Overloaded, QueueFull
 from logcluster.model.rights import AclOperation

@@ -9,7 +9,8 @@ from dataclasses import replace
 import pytest
 
 from logcluster.cli.admin import balance as commands
-from logcluster.cli.command import CommandFailed, OutputFormat, Settings, exit_code_of, report_error
+from logcluster.cli.command import CommandFailed, exit_code_of, report_error
+from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.model.errors import RequestTimedOut
 from logcluster.sim.world import World, WorldOptions
 

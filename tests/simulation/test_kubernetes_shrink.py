@@ -8,7 +8,8 @@ from contextlib import nullcontext
 import pytest
 
 from logcluster.apps.kubernetes.shrink import APPROVED, SHRINKING
-from logcluster.cli.command import CommandFailed, OutputFormat, Settings
+from logcluster.cli.command import CommandFailed
+from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.cli.kubernetes import commands, decommission
 from logcluster.model.errors import RequestTimedOut
 from logcluster.sim.world import World, WorldOptions

@@ -9,7 +9,7 @@ from support.console import HttpVisitor
 from support.sim.console import client_of, with_console
 
 from logcluster.apps.console.management import statistics
-from logcluster.broker.relay.consuming.holders import DurableHolder
+from logcluster.broker.relay.consuming.attachment import DurableHolder
 from logcluster.broker.requests import routing_messages
 from logcluster.client.admin.routing import RoutingAdmin
 from logcluster.model.errors import RequestTimedOut

@@ -17,8 +17,9 @@ from logcluster.broker.metadata import move_watch
 from logcluster.broker.requests.admin.moves import ALTER_REASSIGNMENTS, PARTITIONS_PER_MESSAGE_MAX
 from logcluster.cli.admin import moves as commands
 from logcluster.cli.admin.drain import drain_blockers
-from logcluster.cli.command import CommandFailed, Settings, report_error
+from logcluster.cli.command import CommandFailed, report_error
 from logcluster.cli.connection import partition_row, topic_row
+from logcluster.cli.global_options import Settings
 from logcluster.client.admin import moves as move_calls
 from logcluster.client.admin.moves import _updated
 from logcluster.client.admin.replica_choice import choose_replicas

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from logcluster.client.metadata_cache import BrokerFacts
-from logcluster.config import NodeConfig, load
+from logcluster.config import load
+from logcluster.config.node import NodeConfig
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
 from logcluster.overview.cluster_checks import shared_external_addresses

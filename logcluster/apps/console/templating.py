@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 import jinja2
 
@@ -17,11 +17,20 @@ from logcluster.apps.routing.entries import arguments_digest
 from logcluster.apps.routing.table_text import pairs_of
 from logcluster.model.routing.holding import is_holding_topic
 
-if TYPE_CHECKING:
-    from logcluster.apps.console.visit import Visit
-
 PACKAGE: Final = "logcluster.apps.console"
-_visit: Final[ContextVar[Visit]] = ContextVar("visit")
+
+
+class Links(Protocol):
+    """What the environment itself needs of a visit. Templates can use its other attributes too."""
+
+    def url(self, *segments: object, **query: object) -> str:
+        """Return the URL of a page."""
+
+    def here(self, **changes: object) -> str:
+        """Return the URL of the current page, with a changed query."""
+
+
+_visit: Final[ContextVar[Links]] = ContextVar("visit")
 
 
 class _CurrentVisit:
@@ -68,7 +77,7 @@ class Templates:
         """Compile a template ahead of its first use."""
         self._environment.get_template(name)
 
-    def render(self, visit: Visit, name: str, values: Mapping[str, object]) -> str:
+    def render(self, visit: Links, name: str, values: Mapping[str, object]) -> str:
         token = _visit.set(visit)
         try:
             return self._environment.get_template(name).render(values)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import Protocol, TypeAlias
 
 from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.queues.bodies import BodyLimits
@@ -22,9 +22,6 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
-
-if TYPE_CHECKING:
-    from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 
 Letters: TypeAlias = Sequence[tuple[Message, DeadLetterReason]]
 Receipt: TypeAlias = LogClusterError | list[str] | None
@@ -65,7 +62,6 @@ class Environment:
         was_paused: see `PauseDetector.is_recovering`.
         may_be_replaced: see `Isolation.may_be_replaced`.
         router: takes the records whose action is `route`.
-        on_open: called with each queue that begins to load.
         on_worker_left: called with the group of a client's session that has ended, and whether the client was lost.
         on_lease_request: called with the group of a receiver without a session, and how long its request may wait.
     """
@@ -88,7 +84,6 @@ class Environment:
     was_paused: Callable[[], bool] = lambda: False
     may_be_replaced: Callable[[TopicIdPartition], bool] = lambda _: False
     router: Router | None = None
-    on_open: Callable[[QueuePartitionDriver], None] = lambda _: None
     on_worker_left: Callable[[str, bool], None] = lambda *_: None
     on_lease_request: Callable[[str, int], None] = lambda *_: None
     bodies: BodyLimits = field(default_factory=BodyLimits)

@@ -82,6 +82,7 @@ class GroupQueues:
 
     Args:
         led: returns this broker's leaderships of the given topics, and whether it is about to lead more of them.
+        on_open: called with each queue that begins to load.
         on_idle: called when the group has had no requests for a while.
     """
 
@@ -92,6 +93,7 @@ class GroupQueues:
         *,
         policy: QueuePolicy,
         led: Callable[[Iterable[str]], tuple[list[Leadership], bool]],
+        on_open: Callable[[QueuePartitionDriver], None],
         on_idle: Callable[[GroupQueues], None],
     ) -> None:
         self.group = group
@@ -107,6 +109,7 @@ class GroupQueues:
         self.sessions.set_state(SessionState(policy.lock_duration_ms, policy.is_paused, policy.time_limit_ms))
         self._environment = environment
         self._led = led
+        self._on_open = on_open
         self._on_idle = on_idle
         self._polls: dict[str, _Poll] = {}
         """By session, those that wait longest first."""
@@ -283,6 +286,7 @@ class GroupQueues:
             on_over=self._on_queue_over,
             reset_offset=reset_offset,
         )
+        self._on_open(queue)
         for session in self.sessions.by_id.values():
             if key in session.held:
                 queue.on_session(session.session_id, session.held.pop(key))

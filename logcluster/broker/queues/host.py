@@ -45,7 +45,8 @@ from logcluster.model.errors import (
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.names import check_group_id
 from logcluster.model.queues import QueuePartitionKey, QueuePolicy, QueueStall
-from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
+from logcluster.model.transaction_ports import AddToTransaction
+from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.loop_budget import LoopBudget
@@ -113,6 +114,8 @@ class LocalQueues:
         )
         self.transactions = QueueTransactions(add_to_transaction, clock=clock)
         self.reported_workers = ReportedWorkers(clock, self._environment.pools["queue_workers"])
+        self.on_open: Callable[[QueuePartitionDriver], None] = lambda _: None
+        """Called with each queue that begins to load."""
         self._topic_groups = TopicGroups(self._environment)
         self._groups: dict[str, GroupQueues] = {}
         self._deleting: dict[str, int] = {}
@@ -174,7 +177,12 @@ class LocalQueues:
                 raise BrokerNotAvailable("the broker is shutting down")
             check_group_id(name)
             group = self._groups[name] = GroupQueues(
-                name, self._environment, policy=self.policy_of(name), led=self._led, on_idle=self._forget
+                name,
+                self._environment,
+                policy=self.policy_of(name),
+                led=self._led,
+                on_open=self._on_open,
+                on_idle=self._forget,
             )
         group.use()
         return group
@@ -198,6 +206,9 @@ class LocalQueues:
         if not user or (known and known.consumer and leadership.replica.topic_id_partition in known.queues):
             return self.group(name)
         return self._admit(name, user, (leadership,))
+
+    def _on_open(self, queue: QueuePartitionDriver) -> None:
+        self.on_open(queue)  # may be replaced after a group was created
 
     def _forget(self, group: GroupQueues) -> None:
         if self._groups.get(group.group) is group:

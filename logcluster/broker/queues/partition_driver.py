@@ -139,7 +139,6 @@ class QueuePartitionDriver:
         self._timer = DeadlineTimer()
         leadership.machines.append(self)
         environment.scope.spawn(self._load(), name=f"load-{replica.index}")
-        environment.on_open(self)
 
     # -- life ----------------------------------------------------------------------------------------------------
 

@@ -21,7 +21,7 @@ from logcluster.broker.cluster_clock import time_gap
 from logcluster.broker.replication.holds import DeletionHolds
 from logcluster.broker.replication.hosted import HostedPartitions
 from logcluster.broker.replication.partition import Partition
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.core.compaction.plan import CompactionPolicy
 from logcluster.core.compaction.throttle import CompactionPace
 from logcluster.core.metadata.config_keys import INT64_MAX

@@ -31,7 +31,7 @@ from logcluster.broker.replication.reporter import ReplicaReporter
 from logcluster.broker.replication.role_changes import RoleChanges
 from logcluster.broker.replication.role_events import log_directory_failed, log_disk_space_change
 from logcluster.broker.replication.streams import LeaderStreams
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.replication.copies import CopyThrottles

@@ -14,9 +14,9 @@ from typing import Final
 import grpc
 
 from logcluster.broker.metadata.controller_client import Channels
-from logcluster.config import NodeConfig
 from logcluster.config.dynamic import CLUSTER_SOURCE, Setting, TopicDefault, find_setting, named_settings, public_text
 from logcluster.config.live import LiveSettings
+from logcluster.config.node import NodeConfig
 from logcluster.config.sections import Scope
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.model.errors import LogClusterError, NotFound

@@ -20,14 +20,8 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TOPIC_ID_SIZE_BYTES, TopicIdPartition
 from logcluster.model.limits import SEQUENCE_MAX, TOPIC_NAME_LENGTH_MAX
 from logcluster.model.probes import probe
-from logcluster.model.transactions import (
-    FINAL_REFUSAL,
-    RefusalReport,
-    Refusals,
-    RefusedBatch,
-    ReportRefusals,
-    TransactionIdentity,
-)
+from logcluster.model.transaction_ports import ReportRefusals
+from logcluster.model.transactions import FINAL_REFUSAL, RefusalReport, Refusals, RefusedBatch, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope

@@ -24,7 +24,8 @@ from logcluster.model.errors import (
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.limits import UNCHECKED_BATCHES_SIZE_BYTES_MAX
 from logcluster.model.probes import probe
-from logcluster.model.transactions import AddToTransaction, TransactionIdentity
+from logcluster.model.transaction_ports import AddToTransaction
+from logcluster.model.transactions import TransactionIdentity
 from logcluster.record.header import BatchHeader
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint

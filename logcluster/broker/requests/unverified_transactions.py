@@ -13,7 +13,8 @@ from typing import Final
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.model.errors import LogClusterError
 from logcluster.model.probes import probe
-from logcluster.model.transactions import AddToTransaction, TransactionIdentity
+from logcluster.model.transaction_ports import AddToTransaction
+from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
 
 PAUSE_MS: Final = 500

@@ -21,9 +21,10 @@ from logcluster.cli.admin.acl_text import (
 )
 from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.admin.topics import DryRunOption
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.completion import complete_operations, complete_principals
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_json, print_rows, require_yes
 from logcluster.core.rights.anonymous import anonymous_copies
 from logcluster.core.rights.wording import resource_text, rule_text, word

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.admin.moves import ThrottleOption, throttle_rate
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import cell, done, note, print_json, print_table
 from logcluster.cli.terminal import echo
 from logcluster.model.balance import BlockCause

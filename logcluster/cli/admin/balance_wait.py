@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from logcluster.cli.admin.move_wait import Status, follow, status_of
-from logcluster.cli.command import CommandFailed, Settings
+from logcluster.cli.command import CommandFailed
+from logcluster.cli.global_options import Settings
 from logcluster.model.balance import BalancePlan, BalanceStatus, BlockCause, BlockedPartition
 from logcluster.model.moves import MoveOrigin
 from logcluster.overview.balance_checks import PAUSED, describe_blocked, remedies

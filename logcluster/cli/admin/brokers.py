@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.admin import balance, drain, moves, quorum, topic_tiering, upgrade
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import client_within, move_columns, partition_row
+from logcluster.cli.global_options import Settings
 from logcluster.cli.machines import commands as machines
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows
 from logcluster.cli.terminal import echo

@@ -12,8 +12,9 @@ from typing import Annotated, Final
 import typer
 
 from logcluster.cli.admin.group_text import count_text, time_text
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, print_facts, print_rows
 from logcluster.cli.server_extra import require_server_extra
 from logcluster.model.pem import normalised_pem

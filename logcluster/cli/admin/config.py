@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.admin.topics import DryRunOption
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
 from logcluster.cli.completion import complete_brokers
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_json, print_table
 
 if TYPE_CHECKING:

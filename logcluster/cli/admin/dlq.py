@@ -27,8 +27,9 @@ from logcluster.cli.admin.queue_names import (
 )
 from logcluster.cli.admin.queue_text import bytes_text
 from logcluster.cli.admin.topics import DryRunOption
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import confirm, done, is_asked, note, print_rows, progress, require_yes
 from logcluster.cli.properties_column import properties_cell, with_properties
 from logcluster.cli.terminal import echo, hanging

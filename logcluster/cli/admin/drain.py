@@ -23,8 +23,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.admin.cluster_stop import wait_for_cluster_stop, wait_for_names_to_vanish
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import CONFIG_VARIABLE, own_configuration, own_settings
 from logcluster.cli.output import done, note
 from logcluster.model.errors import LogClusterError

@@ -45,8 +45,9 @@ from logcluster.cli.admin.group_watch import (
     watch_lag,
 )
 from logcluster.cli.admin.topic_tiering import note_problems, problem_rows
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import client_within, open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import ask, confirm, done, note, print_json, print_rows, print_table
 from logcluster.cli.positions import say_local_day
 from logcluster.cli.terminal import echo

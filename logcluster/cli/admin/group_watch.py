@@ -26,7 +26,7 @@ from logcluster.cli.admin.group_text import (
     total_json,
     total_line,
 )
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_table
 from logcluster.cli.terminal import clear_screen, echo, echo_json
 from logcluster.client.admin.lag import LagReport, LagSample, compare

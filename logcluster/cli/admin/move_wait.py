@@ -8,7 +8,8 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from logcluster.cli.command import CommandFailed, Settings
+from logcluster.cli.command import CommandFailed
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, progress
 from logcluster.model.errors import LogClusterError, RequestTimedOut
 from logcluster.model.limits import MIB

@@ -11,9 +11,10 @@ import typer
 
 from logcluster.cli.admin.move_plan import Plan, plan_moves
 from logcluster.cli.admin.move_wait import require_success, wait_for_moves
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.completion import complete_topics
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import cell, done, note, print_json, print_table
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import size_bytes

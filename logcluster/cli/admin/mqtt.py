@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.admin.group_text import count_text, seconds_text, time_text
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
 from logcluster.cli.connection import client_within, open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_facts, print_json, print_table, require_yes
 from logcluster.cli.properties_column import LENGTH_MAX, with_properties
 from logcluster.cli.terminal import echo

@@ -8,14 +8,16 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.command import BOOTSTRAP_VARIABLE, CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
+from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import CONFIG_VARIABLE, own_configuration
 from logcluster.cli.output import print_json
 from logcluster.cli.terminal import echo
+from logcluster.client.profiles.settings import BOOTSTRAP_VARIABLE
 from logcluster.model.errors import InvalidConfig
 
 if TYPE_CHECKING:
-    from logcluster.config import NodeConfig
+    from logcluster.config.node import NodeConfig
 
 PROBE_TIMEOUT_MS: Final = 3_000
 

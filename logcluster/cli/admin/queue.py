@@ -46,9 +46,10 @@ from logcluster.cli.admin.queue_text import (
     total_line,
 )
 from logcluster.cli.admin.topics import DryRunOption
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.completion import complete_group_setting_names, complete_group_settings, complete_queue_groups
 from logcluster.cli.connection import client_within, config_rows, open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import ask, done, is_asked, note, print_json, print_rows, print_table
 from logcluster.cli.properties_column import with_properties
 from logcluster.cli.terminal import echo

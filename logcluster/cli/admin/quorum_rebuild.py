@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.command import CommandFailed, ExitCode, Settings
+from logcluster.cli.command import CommandFailed, ExitCode
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import cell, note, print_facts, print_json, print_table
 from logcluster.cli.server_extra import require_server_extra
 from logcluster.cli.terminal import echo

@@ -10,9 +10,10 @@ import typer
 
 from logcluster.cli.admin.acl import are_deleted_users
 from logcluster.cli.admin.topics import DryRunOption
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.completion import complete_quotas, complete_users
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, print_rows
 from logcluster.cli.values import settings_map, size_bytes
 from logcluster.core.rights.wording import QUOTAS_IN_BYTES, entity_text

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.command import CommandFailed, Settings
+from logcluster.cli.command import CommandFailed
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import ask, done, note
 from logcluster.cli.positions import position, say_local_day
 from logcluster.client.admin.reset_command import reset_command

@@ -13,7 +13,7 @@ from logcluster.model.sizes import format_size
 from logcluster.overview.tiered_leaders import describe_leaders, store_state
 
 if TYPE_CHECKING:
-    from logcluster.cli.command import Settings
+    from logcluster.cli.global_options import Settings
     from logcluster.client.admin.descriptions import ReplicaFacts
     from logcluster.client.client import Client
     from logcluster.client.metadata_cache import TopicFacts

@@ -10,9 +10,10 @@ from logcluster.cli.admin import topic_empty, topic_tiering
 from logcluster.cli.admin.absence import note_hidden
 from logcluster.cli.admin.moves import ThrottleOption, WaitOption, change_replication_factor, throttle_rate
 from logcluster.cli.admin.topic_schedules import count_scheduled
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.completion import complete_setting_names, complete_settings, complete_topics
 from logcluster.cli.connection import client_within, config_rows, move_columns, topic_row
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import ask, done, note, print_json, print_rows, print_table
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map

@@ -11,8 +11,9 @@ import typer
 
 from logcluster.cli.admin.absence import AllowPartialOption, explaining_offline, note_hidden
 from logcluster.cli.admin.group_text import count_text, time_text
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import confirm, done, note, print_facts, print_json, print_rows
 from logcluster.model.errors import GroupAuthorizationFailed, TopicAuthorizationFailed, TransactionalIdNotFound
 from logcluster.model.transactions import is_token

@@ -6,8 +6,9 @@ from typing import Annotated
 
 import typer
 
-from logcluster.cli.command import CommandFailed, Settings, command
+from logcluster.cli.command import CommandFailed, command
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import print_json, print_table
 from logcluster.cli.terminal import echo
 

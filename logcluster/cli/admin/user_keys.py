@@ -8,9 +8,10 @@ from typing import Annotated
 import typer
 
 from logcluster.cli.admin.group_text import time_text
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
 from logcluster.cli.completion import complete_users
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_json, print_rows, require_yes
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import InvalidRequest

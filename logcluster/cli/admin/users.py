@@ -13,9 +13,10 @@ from logcluster.cli.admin.acl_text import rule_json
 from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.admin.quota import COLUMNS as QUOTA_COLUMNS, quota_rows
 from logcluster.cli.admin.user_keys import keys
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
 from logcluster.cli.completion import complete_roles, complete_users
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows, print_table, require_yes
 from logcluster.cli.passwords import NewPasswordFileOption, login_options, new_password, split_new_password_file
 from logcluster.cli.terminal import echo

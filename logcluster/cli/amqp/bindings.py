@@ -10,8 +10,9 @@ from logcluster.apps.routing.entries import key_of
 from logcluster.apps.routing.export import binding_fields
 from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import Arguments, IfExists, VirtualHost, VirtualHostFilter, named
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done
 from logcluster.model.errors import NotFound
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Binding

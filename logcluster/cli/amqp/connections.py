@@ -9,8 +9,9 @@ import typer
 
 from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.amqp.values import Row, VirtualHostFilter, Yes
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_json, print_table, require_yes
 from logcluster.model.routing.entries import ConnectionDescription
 

@@ -13,9 +13,10 @@ from logcluster.apps.routing.export import export_document
 from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import VirtualHostFilter
-from logcluster.cli.command import CommandFailed, Settings, command, exit_code_of
+from logcluster.cli.command import CommandFailed, command, exit_code_of
 from logcluster.cli.connection import client_within, open_client
 from logcluster.cli.file_text import read_whole_file
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_json, progress
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import InvalidRequest, LogClusterError

@@ -13,8 +13,9 @@ from logcluster.apps.routing.pitfalls import missing_targets, unmatched_types
 from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import IfExists, Row, VirtualHost, VirtualHostFilter
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_rows
 from logcluster.cli.terminal import echo
 from logcluster.core.catalog.policies import PolicySet, check_policy

@@ -10,8 +10,9 @@ from logcluster.apps.routing.export import binding_fields
 from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import Arguments, IfExists, Transient, VirtualHost, VirtualHostFilter, Yes, named
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
 from logcluster.cli.connection import client_within, open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_facts, print_json, require_yes
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import GroupAuthorizationFailed, LogClusterError, QueueNotFound, VirtualHostNotFound

@@ -10,7 +10,7 @@ import typer
 
 from logcluster.apps.routing.export import queue_fields
 from logcluster.apps.routing.table_text import table_from_texts
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_rows
 from logcluster.cli.values import settings_map
 from logcluster.model.errors import InvalidRequest, LogClusterError

@@ -9,8 +9,9 @@ import typer
 
 from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp.values import IfExists, Row, Yes, note_hidden
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, print_rows, require_yes
 from logcluster.model.errors import VirtualHostNotFound
 from logcluster.model.routing.entries import resource_name

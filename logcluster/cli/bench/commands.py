@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
+from logcluster.cli.global_options import Settings
 from logcluster.cli.values import size_bytes
 
 if TYPE_CHECKING:

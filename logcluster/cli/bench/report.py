@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import with_node_login
 from logcluster.cli.output import note, print_json, print_table
 from logcluster.cli.passwords import login_options

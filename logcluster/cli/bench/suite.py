@@ -15,7 +15,7 @@ from logcluster.cli.bench.workloads import (
     produce_once,
     send_once,
 )
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_json, print_table
 
 Work = Callable[[Target], Awaitable[Figures]]

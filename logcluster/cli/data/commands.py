@@ -10,11 +10,12 @@ from typing import Annotated, Any
 
 import typer
 
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.data.csv_records import CsvOptions, columns_option, delimiter_option
 from logcluster.cli.data.input_records import JSON_LINE_BYTES_MAX, JsonLinesReader, JsonReader, LineReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX
 from logcluster.cli.file_text import CarriageReturns, encoding_option
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note
 from logcluster.cli.positions import PositionKind, position, say_local_day, time_ms
 from logcluster.cli.values import duration_ms, header_pairs, separator_bytes

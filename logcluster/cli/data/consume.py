@@ -14,12 +14,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from logcluster.cli.command import CommandFailed, ExitCode, Settings
+from logcluster.cli.command import CommandFailed, ExitCode
 from logcluster.cli.connection import open_client
 from logcluster.cli.data.decoding import Decoding, Part
 from logcluster.cli.data.formats import Formatter
 from logcluster.cli.data.where import Where
 from logcluster.cli.failures import is_closed_pipe
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note
 from logcluster.cli.positions import Position, PositionKind
 from logcluster.client.admin.reset_command import reset_command

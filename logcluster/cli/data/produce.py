@@ -18,12 +18,13 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 import typer
 
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, exit_code_of
+from logcluster.cli.command import CommandFailed, ExitCode, exit_code_of
 from logcluster.cli.connection import open_client
 from logcluster.cli.data.csv_records import CsvOptions, CsvReader, Numbered
 from logcluster.cli.data.input_records import InputRecord, JsonLinesReader, JsonReader, LineReader, ReadRecord
 from logcluster.cli.data.lines import LINE_BYTES_MAX, read_lines, size_bytes_of
 from logcluster.cli.file_text import CarriageReturns, InputRefused, Say
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import ProgressLine, note, print_json, progress
 from logcluster.client.records import RecordsLost
 from logcluster.model.errors import BufferFull, LogClusterError, RequestTimedOut

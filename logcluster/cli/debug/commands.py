@@ -10,10 +10,11 @@ from typing import Annotated, Final
 
 import typer
 
-from logcluster.cli.command import CommandFailed, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, command, new_group
 from logcluster.cli.connection import open_client
 from logcluster.cli.debug import file_commands
 from logcluster.cli.debug.bundle import Part, archive, cluster_parts, log_part, machine_part, unreachable_parts
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_json, print_table
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import LogClusterError

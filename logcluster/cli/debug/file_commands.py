@@ -8,7 +8,8 @@ from typing import Annotated
 
 import typer
 
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command
+from logcluster.cli.command import CommandFailed, ExitCode, command
+from logcluster.cli.global_options import Settings
 from logcluster.cli.server_extra import require_server_extra
 
 

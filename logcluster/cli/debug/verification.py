@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from logcluster.broker.rebuild.stored_metadata import stored_image
-from logcluster.cli.command import CommandFailed, ExitCode, Settings
+from logcluster.cli.command import CommandFailed, ExitCode
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import print_json, progress
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import CorruptLog, StorageFailure

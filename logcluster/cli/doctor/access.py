@@ -23,7 +23,7 @@ from logcluster.overview.refresh import is_denial
 from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
-    from logcluster.cli.command import Settings
+    from logcluster.cli.global_options import Settings
     from logcluster.client.admin.rights import AclDecision, CallerFacts
     from logcluster.client.client import Client
 

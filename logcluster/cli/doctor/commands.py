@@ -14,11 +14,12 @@ from typing import Annotated, Final
 import typer
 
 from logcluster.cli.admin.acl_text import resources_of
-from logcluster.cli.command import CommandFailed, Settings, command
+from logcluster.cli.command import CommandFailed, command
 from logcluster.cli.connection import bootstrap_of
 from logcluster.cli.doctor.examination import Examination
 from logcluster.cli.doctor.network import Network, RealNetwork
 from logcluster.cli.doctor.node import node_checks, read_config, token_checks
+from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import own_settings, with_node_login
 from logcluster.cli.output import print_json, print_table
 from logcluster.cli.passwords import login_options

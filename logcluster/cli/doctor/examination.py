@@ -13,7 +13,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from logcluster.cli.admin.acl_text import Resource
-from logcluster.cli.command import Settings
 from logcluster.cli.doctor.access import (
     LOGIN,
     RIGHTS,
@@ -25,6 +24,7 @@ from logcluster.cli.doctor.access import (
     rights,
 )
 from logcluster.cli.doctor.network import Carrier, Network, reason_of
+from logcluster.cli.global_options import Settings
 from logcluster.model.errors import BrokerNotAvailable, LogClusterError
 from logcluster.model.external import no_external_address
 from logcluster.model.ids import Endpoint

@@ -18,7 +18,7 @@ from logcluster.runtime.disk import ThreadedDisk
 from logcluster.runtime.interpreter import PLAIN, running_interpreter
 
 if TYPE_CHECKING:
-    from logcluster.config import NodeConfig
+    from logcluster.config.node import NodeConfig
     from logcluster.config.sections import SecuritySection, TlsSection
 
 MIB: Final = 1024 * 1024

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from logcluster import __version__
-from logcluster.cli.command import CommandFailed, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, command, new_group
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import ask as ask_on_terminal, done, note
 
 if TYPE_CHECKING:

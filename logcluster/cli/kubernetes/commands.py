@@ -12,8 +12,9 @@ from typing import Annotated, Final
 import typer
 
 from logcluster.cli.admin.moves import ThrottleOption, throttle_rate
-from logcluster.cli.command import Settings, command, new_group
+from logcluster.cli.command import command, new_group
 from logcluster.cli.failures import failure_of
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import SystemClock

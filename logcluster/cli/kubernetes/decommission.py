@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Final
 from logcluster.apps.kubernetes.shrink import find_obstacles, ordinal_of
 from logcluster.cli.admin.balance_wait import PATIENCE_MS, blocked_error
 from logcluster.cli.admin.move_wait import Status, follow
-from logcluster.cli.command import CommandFailed, Settings, exit_code_of
+from logcluster.cli.command import CommandFailed, exit_code_of
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note
 from logcluster.model.errors import LogClusterError
 from logcluster.model.moves import MoveOrigin, name_brokers

@@ -14,7 +14,8 @@ from logcluster.apps.kubernetes.pod_settings import NODE_PORT
 from logcluster.apps.kubernetes.release import Release
 from logcluster.apps.kubernetes.shrink import APPROVED, SHRINKING, Obstacle, StatefulSet
 from logcluster.apps.kubernetes.upgrade import Deployed
-from logcluster.cli.command import CommandFailed, Settings
+from logcluster.cli.command import CommandFailed
+from logcluster.cli.global_options import Settings
 from logcluster.cli.kubernetes.decommission import cancel_decommissions, connect, decommission_pods
 from logcluster.cli.output import note
 from logcluster.model.errors import LogClusterError

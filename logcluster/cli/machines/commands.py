@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.command import CommandFailed, ExitCode, Settings, command, run_coroutine
+from logcluster.cli.command import CommandFailed, ExitCode, command, run_coroutine
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_json
 from logcluster.cli.passwords import first_line
 from logcluster.cli.server_extra import require_server_extra

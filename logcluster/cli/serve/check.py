@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
-from logcluster.cli.command import ExitCode, Settings
+from logcluster.cli.command import ExitCode
 from logcluster.cli.doctor.node import (
     certificate,
     certificate_host,
@@ -27,6 +27,7 @@ from logcluster.cli.doctor.node import (
     data_directory,
     token_checks,
 )
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import print_json
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import CorruptLog, InconsistentClusterId, InvalidConfig, StorageFailure
@@ -37,7 +38,8 @@ from logcluster.runtime.process import event_loop_factory
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
-    from logcluster.config import Examined, NodeConfig
+    from logcluster.config import Examined
+    from logcluster.config.node import NodeConfig
     from logcluster.config.sections import TlsSection
 
 RESOLVE_TIMEOUT_MS: Final = 3_000

@@ -8,7 +8,8 @@ from typing import Annotated, Final
 
 import typer
 
-from logcluster.cli.command import Settings, command, run_coroutine
+from logcluster.cli.command import command, run_coroutine
+from logcluster.cli.global_options import Settings
 from logcluster.cli.serve.fast_start import CONFIG_VARIABLE, ServeOptions, run, stop_with_parent
 from logcluster.cli.server_extra import require_server_extra
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from logcluster.config import NodeConfig
+    from logcluster.config.node import NodeConfig
 
 CONFIG_VARIABLE: Final = "LOGCLUSTER_CONFIG"
 
@@ -128,7 +128,8 @@ def _report(error: BaseException) -> int:
     """Report an error in the same way as other commands, and return the exit code."""
     import typer
 
-    from logcluster.cli.command import initial_settings, run_reporting
+    from logcluster.cli.command import run_reporting
+    from logcluster.cli.global_options import initial_settings
 
     def fail() -> None:
         raise error

@@ -22,7 +22,7 @@ from typing import Final
 
 from logcluster.api.node_health import RECOVERING
 from logcluster.cli.serve.systemd import SOCKET_VARIABLE, Notifier, ProcessHealth
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.devcluster.probe import readiness_at
 from logcluster.devcluster.processes import own_command, own_environment
 from logcluster.model.backoff import Backoff

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from logcluster.cli.command import OutputFormat, Settings, command, new_group
+from logcluster.cli.command import command, new_group
+from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.cli.output import note, print_json, print_rows, print_table, progress
 from logcluster.cli.server_extra import require_simulator
 from logcluster.cli.terminal import echo

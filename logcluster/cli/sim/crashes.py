@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import typer
 
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import print_json, print_table, progress
 from logcluster.cli.sim import campaigns, text
 from logcluster.cli.terminal import echo

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 import typer
 
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import print_json
 from logcluster.cli.sim import campaigns
 from logcluster.cli.terminal import echo

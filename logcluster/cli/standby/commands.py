@@ -15,8 +15,9 @@ import typer
 
 from logcluster.cli.admin.group_text import count_text, time_text
 from logcluster.cli.backup import count_texts, stall_ms, topic_patterns, warn
-from logcluster.cli.command import CommandFailed, ExitCode, OutputFormat, Settings, command, new_group
+from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import client_within, open_client
+from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.cli.output import done, note, print_facts, print_json, print_table, require_yes
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import duration_ms, wait_ms

@@ -9,8 +9,8 @@ from typing import Final
 import typer
 
 from logcluster.apps.standby import ClusterSource, FollowOptions, Source
-from logcluster.cli.command import Settings, for_other_cluster
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings, for_other_cluster
 from logcluster.client.profiles.settings import checked_bootstrap
 from logcluster.model.errors import InvalidConfig, LogClusterError, UnavailableError
 

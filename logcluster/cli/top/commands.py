@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings
 from logcluster.cli.output import print_json
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import wait_ms

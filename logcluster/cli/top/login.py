@@ -12,7 +12,7 @@ from logcluster.cli.passwords import first_line, login_options
 from logcluster.overview.node_pages import NodePages
 
 if TYPE_CHECKING:
-    from logcluster.cli.command import Settings
+    from logcluster.cli.global_options import Settings
     from logcluster.model.tls import Tls
 
 

@@ -16,7 +16,7 @@ from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
     from logcluster.client.redrive.values import DeadLetterListing
-    from logcluster.overview.view import BrokerRow, GroupRow, QueueRow, TopicRow, View
+    from logcluster.overview.rows import BrokerRow, GroupRow, QueueRow, TopicRow, View
 
 
 class Layout(NamedTuple):

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from logcluster.cli.command import Settings, command
+from logcluster.cli.command import command
 from logcluster.cli.failures import CommandFailed, ExitCode
+from logcluster.cli.global_options import Settings
 from logcluster.cli.values import wait_ms
 from logcluster.model.errors import InvalidConfig
 

@@ -7,9 +7,9 @@ import ssl
 from collections.abc import Mapping
 from typing import Any
 
-from logcluster.cli.command import Settings
 from logcluster.cli.connection import CONNECT_TIMEOUT_MS, bootstrap_of, registry_url_of
 from logcluster.cli.failures import CommandFailed, ExitCode
+from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import with_node_login
 from logcluster.cli.passwords import login_options
 from logcluster.client.profiles.settings import FILES, VARIABLES

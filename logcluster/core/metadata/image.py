@@ -22,7 +22,6 @@ from logcluster.core.metadata.config_keys import ConfigKey
 from logcluster.core.metadata.expansions import Boundary, Expansion, boundaries_of
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_FIRST, FEATURE_LEVEL_MIN
 from logcluster.core.metadata.group_config import DEAD_LETTER_TOPIC_KEY, OWNER_KEY, group_config_bytes
-from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
     BalanceRecord,
     BrokerChangeRecord,
@@ -262,15 +261,11 @@ class MetadataImage:
             topic_ids={**self.topic_ids, **new.topic_ids},
         )
 
-    def to_records(self) -> list[MetadataRecord]:
-        """Write the image as records that rebuild it over `EMPTY`, except offset, term and deleted topic ids."""
-        return list(image_records(self))
-
     @staticmethod
     def from_snapshot(
         records: Iterable[MetadataRecord], *, deleted_topic_ids: Iterable[TopicId], offset: int, term: int
     ) -> MetadataImage:
-        """Rebuild the image that `to_records` wrote.
+        """Rebuild the image that `image_records` wrote.
 
         Raises:
             InvariantViolation: the records do not fit together.

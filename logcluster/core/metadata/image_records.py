@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from logcluster.core.metadata.balance_intents import BalanceIntents
+from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.records import (
     BalanceRecord,
     BrokerChangeRecord,
@@ -22,14 +22,14 @@ from logcluster.core.metadata.records import (
     TopicExpansionRecord,
     TopicRecord,
 )
-
-if TYPE_CHECKING:
-    from logcluster.core.metadata.image import MetadataImage, TopicImage
-    from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
+from logcluster.core.metadata.registrations import BrokerRegistration, PartitionRegistration
 
 
 def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
-    """See `MetadataImage.to_records`; made one by one, so that a large image can be written in pieces."""
+    """Yield the records that rebuild the image over `EMPTY`, except its offset, term and deleted topic IDs.
+
+    They are made one by one, so that a large image can be written in pieces.
+    """
     if image.cluster_id:
         yield ClusterRecord(cluster_id=image.cluster_id, history_id=image.history_id)
     if image.feature_level > 1:

@@ -10,18 +10,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Generator, Iterable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 import grpc
+from google.protobuf.message import DecodeError
 
 from logcluster.model.probes import probe
 from logcluster.rpc.lane import frames
+from logcluster.rpc.lane.connection import LaneConnection
+from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.lane.streams import STATUS_BY_NUMBER, Deserializer, MessageStream, MessageTooBig, Serializer
+from logcluster.runtime.scope import TaskScope
 from logcluster.wire.status import CallNotSentError
-
-if TYPE_CHECKING:
-    from logcluster.rpc.lane.channel import LaneChannel
-    from logcluster.rpc.lane.client_connection import ClientConnection
 
 StatusCode = grpc.StatusCode
 AioRpcError = grpc.aio.AioRpcError
@@ -29,6 +29,33 @@ DEADLINE_EXCEEDED_DETAILS: Final = "Deadline Exceeded"
 CANCELLED_DETAILS: Final = "Locally cancelled by application!"
 DoneCallback = Callable[[Any], None]
 EXTENSION_S = 2
+Metadata = Iterable[tuple[str, str | bytes]]
+_DECODE_ERRORS: Final = (DecodeError, ValueError, TypeError)
+
+
+class CallChannel(Protocol):
+    """What a call needs of its channel, which also owns the connection."""
+
+    options: LaneOptions
+    scope: TaskScope
+
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """The event loop of the channel."""
+
+    def start(
+        self,
+        call: ClientCall,
+        path: str,
+        message: bytes | None,
+        *,
+        timeout: float | None,
+        metadata: Metadata | None,
+        wait_for_ready: bool | None,
+    ) -> None:
+        """Send the opening frame of `call`, or let it wait for a connection."""
+
+    def forget(self, call: ClientCall) -> None:
+        """A call has ended while it waited for a connection."""
 
 
 class ClientCall(MessageStream):
@@ -39,7 +66,7 @@ class ClientCall(MessageStream):
                  "_trailing_metadata", "has_iterator", "is_patient", "writing_ended")  # fmt: skip
     answers_once = True
 
-    def __init__(self, channel: LaneChannel, serialize: Serializer | None, deserialize: Deserializer | None) -> None:
+    def __init__(self, channel: CallChannel, serialize: Serializer | None, deserialize: Deserializer | None) -> None:
         super().__init__()
         self._channel = channel
         self._serialize = serialize
@@ -69,7 +96,7 @@ class ClientCall(MessageStream):
         """Seconds until the deadline, not below zero; None without one."""
         if self.deadline is None:
             return None
-        return max(0.0, self.deadline - self._channel.loop_time())
+        return max(0.0, self.deadline - self._channel.loop().time())
 
     def add_done_callback(self, callback: DoneCallback) -> None:
         """Call `callback(self)` when the call has ended, at once if it has."""
@@ -128,7 +155,7 @@ class ClientCall(MessageStream):
     def is_over(self) -> bool:
         return self._code is not None
 
-    def attached(self, connection: ClientConnection, call_id: int) -> None:
+    def attached(self, connection: LaneConnection[Any], call_id: int) -> None:
         """The opening frame is queued on `connection`."""
         self.connection = connection
         self.call_id = call_id
@@ -247,7 +274,7 @@ class ClientCall(MessageStream):
             return bytes(payload)
         try:
             return self._deserialize(payload)
-        except self._channel.decode_errors as error:
+        except _DECODE_ERRORS as error:
             self._abandon()
             self._code = None
             self.finish(StatusCode.INTERNAL, f"Exception deserializing response! {error}")
@@ -299,7 +326,7 @@ class UnaryAnswer(ClientCall):
 
     __slots__ = ("_response", "_waiter")
 
-    def __init__(self, channel: LaneChannel, serialize: Serializer | None, deserialize: Deserializer | None) -> None:
+    def __init__(self, channel: CallChannel, serialize: Serializer | None, deserialize: Deserializer | None) -> None:
         super().__init__(channel, serialize, deserialize)
         self._response: Any = None
         self._waiter: asyncio.Future[None] | None = None
@@ -354,7 +381,7 @@ class StreamAnswer(ClientCall):
     __slots__ = ()
     answers_once = False
 
-    def __init__(self, channel: LaneChannel, serialize: Serializer | None, deserialize: Deserializer | None) -> None:
+    def __init__(self, channel: CallChannel, serialize: Serializer | None, deserialize: Deserializer | None) -> None:
         super().__init__(channel, serialize, deserialize)
         self.open_inbox(channel.options.stream_credit_bytes)
 

@@ -16,7 +16,6 @@ from types import TracebackType
 from typing import Final, Self
 
 import grpc
-from google.protobuf.message import DecodeError
 
 from logcluster.model import errors
 from logcluster.model.error_reasons import (
@@ -28,13 +27,12 @@ from logcluster.model.ids import Endpoint
 from logcluster.model.probes import probe
 from logcluster.rpc.credentials import AUTHENTICATE, REFUSED_PASSWORD_PAUSE_MS, Credentials, is_refused_password, prove
 from logcluster.rpc.lane import frames
-from logcluster.rpc.lane.calls import DEADLINE_EXCEEDED_DETAILS, ClientCall, StreamStreamCall, UnaryUnaryCall
+from logcluster.rpc.lane.calls import DEADLINE_EXCEEDED_DETAILS, ClientCall, Metadata, StreamStreamCall, UnaryUnaryCall
 from logcluster.rpc.lane.client_connection import ClientConnection
 from logcluster.rpc.lane.connection import DeadlineWatch
 from logcluster.rpc.lane.network import CONNECT_TIMEOUT_MS_DEFAULT, LaneNetwork, LaneOptions, TcpNetwork
 from logcluster.rpc.lane.streams import Deserializer, Serializer
 from logcluster.rpc.lane.stubs import (
-    Metadata,
     StreamStreamMultiCallable,
     StreamUnaryMultiCallable,
     UnaryStreamMultiCallable,
@@ -84,8 +82,6 @@ class LaneChannel:
         network: TCP by default; the simulator provides its own.
         identity: the credentials that authenticate each connection before any call; None for anonymous connections.
     """
-
-    decode_errors = (DecodeError, ValueError, TypeError)
 
     def __init__(
         self,

@@ -3,22 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from logcluster.rpc.lane.calls import StreamStreamCall, StreamUnaryCall, UnaryStreamCall, UnaryUnaryCall
+from logcluster.rpc.lane.calls import (
+    CallChannel,
+    Metadata,
+    StreamStreamCall,
+    StreamUnaryCall,
+    UnaryStreamCall,
+    UnaryUnaryCall,
+)
 from logcluster.rpc.lane.streams import Deserializer, Serializer
-
-if TYPE_CHECKING:
-    from logcluster.rpc.lane.channel import LaneChannel
-
-Metadata = Iterable[tuple[str, str | bytes]]
 
 
 class _MultiCallable:
     __slots__ = ("_channel", "_deserialize", "_path", "_serialize")
 
     def __init__(
-        self, channel: LaneChannel, path: str, serialize: Serializer | None, deserialize: Deserializer | None
+        self, channel: CallChannel, path: str, serialize: Serializer | None, deserialize: Deserializer | None
     ) -> None:
         self._channel = channel
         self._path = path

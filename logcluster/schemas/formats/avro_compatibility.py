@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, TypeAlias
 
 from avro.compatibility import (
     CompatibleResult,
@@ -21,8 +21,8 @@ from logcluster.schemas.formats.avro_logical import logical_attributes
 from logcluster.schemas.formats.json_text import quote
 from logcluster.schemas.formats.limits import Budget
 
-if TYPE_CHECKING:
-    from logcluster.schemas.formats.avro_schema import ParsedAvro
+Schema: TypeAlias = tuple[Any, Mapping[str, dict[str, Any]]]
+"""The root of a parsed schema, and the definitions of the named types that it refers to."""
 
 _INCOMPATIBLE: Final = SchemaCompatibilityResult(SchemaCompatibilityType.incompatible)
 _NAMED: Final = ("record", "enum", "fixed")
@@ -31,16 +31,16 @@ _MEANING: Final = "meaning"
 """The property that describes a logical type. Apache's checker ignores those, and Java applies the reader's."""
 
 
-def compare(reader: ParsedAvro, writer: ParsedAvro, budget: Budget) -> Iterator[str]:
+def compare(reader: Schema, writer: Schema, budget: Budget) -> Iterator[str]:
     """Yield why `reader` cannot read data of `writer`, within `budget`."""
     try:
         schemas = [
             make_avsc_object(
-                _structure(schema.root, dict(schema.named_types)),
+                _structure(root, dict(named_types)),
                 _FullNames(validate_names=False),
                 validate_names=False,
             )
-            for schema in (reader, writer)
+            for root, named_types in (reader, writer)
         ]
     except AvroException as error:
         yield f"the schemas cannot be compared: {error}"

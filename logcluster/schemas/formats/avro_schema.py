@@ -66,7 +66,7 @@ class ParsedAvro(ParsedSchema):
     def _compare(self, writer: Self, budget: Budget) -> Iterable[str]:
         with requires_extra("registry", "Comparing Avro schemas"):
             from logcluster.schemas.formats.avro_compatibility import compare
-        return compare(self, writer, budget)
+        return compare((self.root, self.named_types), (writer.root, writer.named_types), budget)
 
 
 def _without_comments(text: str) -> str:

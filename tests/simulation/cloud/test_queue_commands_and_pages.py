@@ -15,7 +15,7 @@ from support.sim.cloud_queues import CloudCluster
 from logcluster.apps.console.app import create_app
 from logcluster.apps.console.options import ConsoleOptions
 from logcluster.cli.admin import dlq, queue
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.metrics.queue_depths import QueueDepths
 from logcluster.model import errors
 from logcluster.model.cloud.queues import Redrive

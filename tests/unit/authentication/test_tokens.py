@@ -20,7 +20,8 @@ from logcluster.broker.authentication.identity import Identity
 from logcluster.broker.authentication.issuer_keys import ASK_INTERVAL_MS, read_keys
 from logcluster.broker.authentication.tokens import LEEWAY_S, OidcTokens
 from logcluster.cli.doctor.node import token_checks
-from logcluster.config import NodeConfig, load
+from logcluster.config import load
+from logcluster.config.node import NodeConfig
 from logcluster.config.sections import SecuritySection
 from logcluster.model import errors
 from logcluster.overview.cluster_checks import Status

@@ -9,7 +9,8 @@ import pytest
 from chaos import node
 from chaos.node_faults import FaultsAtStart
 from chaos.node_process import ChaosProcesses
-from logcluster.config import NodeConfig, load
+from logcluster.config import load
+from logcluster.config.node import NodeConfig
 from logcluster.devcluster.layout import free_ports, plan_nodes, write_configs
 from logcluster.devcluster.probe import Readiness
 from logcluster.devcluster.processes import ProcessState

@@ -16,7 +16,8 @@ from typer.testing import CliRunner, Result
 from logcluster.cli.app import app
 from logcluster.client.profiles.resolver import resolve
 from logcluster.client.profiles.settings import ConnectionSettings
-from logcluster.config import NodeConfig, load
+from logcluster.config import load
+from logcluster.config.node import NodeConfig
 from logcluster.config.sections import TlsSection
 from logcluster.rpc.certificate_names import host_names
 from logcluster.rpc.cluster_secret import read_secrets

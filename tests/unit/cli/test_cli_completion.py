@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 
 from logcluster.cli import connection
 from logcluster.cli.app import app
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.client.admin.queue_directory import directory_of
 from logcluster.client.admin.routing import DefinitionListing
 from logcluster.devcluster.layout import dev_ports

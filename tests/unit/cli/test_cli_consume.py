@@ -14,11 +14,11 @@ from support.client.fake_cluster import FakeCluster, ModelPartition
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app
-from logcluster.cli.command import Settings
 from logcluster.cli.data import consume as consume_module
 from logcluster.cli.data.consume import ConsumeOptions, consume
 from logcluster.cli.data.formats import value_per_line
 from logcluster.cli.failures import is_closed_pipe
+from logcluster.cli.global_options import Settings
 from logcluster.cli.positions import Position, PositionKind
 from logcluster.record.builder import build_batch
 

@@ -16,11 +16,12 @@ from support.client.fake_cluster import FakeCluster
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app
-from logcluster.cli.command import CommandFailed, Settings
+from logcluster.cli.command import CommandFailed
 from logcluster.cli.data import csv_records, lines as lines_module, produce as produce_module
 from logcluster.cli.data.csv_records import CsvOptions, CsvReader
 from logcluster.cli.data.produce import Notices, ProduceOptions, produce
 from logcluster.cli.file_text import InputRefused
+from logcluster.cli.global_options import Settings
 from logcluster.record.batch import decode_records
 
 TABLE = [

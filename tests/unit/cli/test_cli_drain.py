@@ -10,7 +10,7 @@ from typer.testing import CliRunner
 
 from logcluster.cli.admin.drain import DrainBlockers, drain_blockers
 from logcluster.cli.app import app
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import own_configuration, own_settings
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 from logcluster.model.errors import BrokerNotAvailable, InvalidConfig

@@ -7,7 +7,8 @@ import json
 import pytest
 import typer
 
-from logcluster.cli.command import CommandFailed, ExitCode, OutputFormat, Settings, exit_code_of, run_reporting
+from logcluster.cli.command import CommandFailed, ExitCode, exit_code_of, run_reporting
+from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.model import errors
 
 

@@ -13,8 +13,9 @@ from typing import IO
 import pytest
 import typer
 
-from logcluster.cli.command import OutputFormat, Settings, run_reporting
+from logcluster.cli.command import run_reporting
 from logcluster.cli.failures import ExitCode, failure_of
+from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.runtime.files import naming
 
 FULL = "/dev/full"

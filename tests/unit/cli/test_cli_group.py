@@ -22,7 +22,7 @@ from logcluster.cli.admin.group_reset import reset_point, reset_topics
 from logcluster.cli.admin.group_text import event_line
 from logcluster.cli.admin.group_watch import Screen
 from logcluster.cli.app import app
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.client.admin.group_descriptions import (
     CommittedOffset,
     GroupEvent,

@@ -11,9 +11,10 @@ import pytest
 import typer
 
 from logcluster.cli import connection, passwords
-from logcluster.cli.command import CommandFailed, Settings, initial_settings, with_options
+from logcluster.cli.command import CommandFailed
 from logcluster.cli.completion import complete_topics
 from logcluster.cli.connection import client_within
+from logcluster.cli.global_options import Settings, initial_settings, with_options
 from logcluster.cli.passwords import login_options
 from logcluster.config import load
 

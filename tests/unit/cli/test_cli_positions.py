@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 import typer
 
-from logcluster.cli.command import OutputFormat, Settings
+from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.cli.positions import Position, PositionKind, position, say_local_day
 
 NOW_MS = 1_700_000_000_000

@@ -15,10 +15,11 @@ from support.client.fake_cluster import FakeCluster
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app
-from logcluster.cli.command import CommandFailed, Settings
+from logcluster.cli.command import CommandFailed
 from logcluster.cli.data import consume as consume_module, produce as produce_module
 from logcluster.cli.data.input_records import LineReader
 from logcluster.cli.data.produce import Notices, ProduceOptions, produce
+from logcluster.cli.global_options import Settings
 from logcluster.record.batch import decode_records
 from logcluster.record.builder import build_batch
 

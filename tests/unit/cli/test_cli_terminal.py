@@ -8,7 +8,8 @@ import logging
 import pytest
 
 from logcluster.cli import output
-from logcluster.cli.command import CommandFailed, Settings, report_error
+from logcluster.cli.command import CommandFailed, report_error
+from logcluster.cli.global_options import Settings
 from logcluster.cli.top.text import print_verdict
 from logcluster.model.printable import printable
 from logcluster.observability.logs import formatter

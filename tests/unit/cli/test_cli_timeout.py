@@ -13,7 +13,8 @@ from typer.testing import CliRunner
 from logcluster.cli import connection
 from logcluster.cli.admin.drain import Watch
 from logcluster.cli.app import app
-from logcluster.cli.command import ExitCode, Settings
+from logcluster.cli.command import ExitCode
+from logcluster.cli.global_options import Settings
 from logcluster.model.errors import RequestTimedOut
 
 

@@ -9,8 +9,9 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from logcluster.cli.command import Settings, command, initial_settings, new_group, with_options
+from logcluster.cli.command import command, new_group
 from logcluster.cli.doctor.node import certificate
+from logcluster.cli.global_options import Settings, initial_settings, with_options
 from logcluster.cli.local_node import own_settings
 from logcluster.config import load
 from logcluster.config.sections import TlsSection

@@ -16,7 +16,7 @@ import pytest
 from typer.testing import CliRunner
 
 from logcluster.cli.app import app
-from logcluster.cli.command import OutputFormat, Settings
+from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.cli.top.commands import watch
 from logcluster.cli.top.login import pages_for
 from logcluster.cli.top.text import print_view, view_json
@@ -29,12 +29,13 @@ from logcluster.model.ids import TopicPartition
 from logcluster.overview import node_pages
 from logcluster.overview.health import problems_of
 from logcluster.overview.node_pages import NodePages
+from logcluster.overview.rows import View
 from logcluster.overview.sampling import positions
 from logcluster.overview.scraped_metrics import Metrics, parse_metrics
 from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, QueueSnapshot, Snapshot
 from logcluster.overview.steps import at_once
 from logcluster.overview.text import bytes_text
-from logcluster.overview.view import View, compare_snapshots
+from logcluster.overview.view import compare_snapshots
 
 ORDERS = TopicPartition("orders", 0)
 

@@ -17,9 +17,10 @@ from logcluster.client.dead_letters import DeadLetterListing
 from logcluster.model.errors import ClusterAuthorizationFailed, RequestTimedOut
 from logcluster.model.moves import PartitionMove
 from logcluster.overview.health import problems_of
+from logcluster.overview.rows import GroupRow
 from logcluster.overview.scraped_metrics import parse_metrics
 from logcluster.overview.snapshot import QueueSnapshot
-from logcluster.overview.view import GroupRow, compare_snapshots
+from logcluster.overview.view import compare_snapshots
 
 
 def letters(group, count=3):

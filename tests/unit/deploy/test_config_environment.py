@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from logcluster.config import NodeConfig, environment_variables, load
+from logcluster.config import environment_variables, load
+from logcluster.config.node import NodeConfig
 from logcluster.model.errors import InvalidConfig
 
 ROOT = Path(__file__).resolve().parents[3]

@@ -10,7 +10,8 @@ import kubernetes_validate
 import pytest
 from support.cluster.pod_support import K8S, STARTED, Pod, named, need_kubectl, of_kind, pods_of, render
 
-from logcluster.config import NodeConfig, load
+from logcluster.config import load
+from logcluster.config.node import NodeConfig
 
 
 @pytest.fixture(scope="module", params=["three-node", "separate-controllers"])

@@ -29,7 +29,8 @@ from logcluster import node
 from logcluster.api.node_observer import NodeObserver
 from logcluster.cli.app import app
 from logcluster.cli.values import duration_ms
-from logcluster.config import NodeConfig, load
+from logcluster.config import load
+from logcluster.config.node import NodeConfig
 from logcluster.node.component import DRAIN_GRACE_MS
 from logcluster.node.quorum import RESIGN_TIMEOUT_MS
 

@@ -8,7 +8,7 @@ import pytest
 from support.cluster.ports import free_base_port
 
 from logcluster.cli import dev
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.config import load
 from logcluster.devcluster.cluster import NodeProcesses
 from logcluster.devcluster.growth import add_brokers, open_or_create

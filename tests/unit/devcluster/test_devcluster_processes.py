@@ -16,8 +16,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from logcluster.cli.command import Settings
 from logcluster.cli.connection import bootstrap_of
+from logcluster.cli.global_options import Settings
 from logcluster.devcluster.cluster import NodeProcesses
 from logcluster.devcluster.layout import dev_ports, free_ports, plan_nodes
 from logcluster.devcluster.probe import Readiness

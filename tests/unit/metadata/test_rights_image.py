@@ -3,6 +3,7 @@
 import pytest
 
 from logcluster.core.metadata.image import EMPTY, MetadataImage
+from logcluster.core.metadata.image_records import image_records
 from logcluster.core.metadata.records import (
     AclRecord,
     BlockedCertificateRecord,
@@ -60,7 +61,7 @@ def test_the_image_has_what_was_written_last_and_a_snapshot_gives_it_back():
     assert list(image.rights.acls) == [READ]
     assert image.rights.quotas == {QuotaKey(user="alice", client_id=""): {"producer_byte_rate": 1e6}}
     assert image.rights.blocked_certificates == {"ab" * 32: 9}
-    again = MetadataImage.from_snapshot(image.to_records(), deleted_topic_ids=(), offset=1, term=1)
+    again = MetadataImage.from_snapshot(image_records(image), deleted_topic_ids=(), offset=1, term=1)
     assert again == image
 
 
@@ -84,7 +85,7 @@ def test_metadata_without_users_are_what_they_were_before_there_were_any():
     assert snapshot_to_pb(image).SerializeToString(deterministic=True) == snapshot_to_pb(plain).SerializeToString(
         deterministic=True
     )
-    assert not any(isinstance(record, RightsRecord) for record in plain.to_records())
+    assert not any(isinstance(record, RightsRecord) for record in image_records(plain))
 
 
 def test_an_image_shares_its_rights_with_the_next_one_unless_they_change():

@@ -19,7 +19,7 @@ from logcluster.cli import profile as profile_commands
 from logcluster.cli.admin import topics
 from logcluster.cli.admin.topic_schedules import Scheduled
 from logcluster.cli.app import app
-from logcluster.cli.completion import complete_profiles
+from logcluster.cli.global_options import complete_profiles
 from logcluster.cli.profile_scope import _LOCAL
 from logcluster.client.profiles.document import Profiles, format_profiles, parse_profiles
 from logcluster.client.profiles.settings import ConnectionSettings

@@ -12,9 +12,9 @@ import pytest
 
 import logcluster
 import logcluster.sync
-from logcluster.cli.command import Settings, initial_settings, with_options, with_profile
 from logcluster.cli.connection import open_client, registry_url_of
 from logcluster.cli.dev_profile import profile_conflict
+from logcluster.cli.global_options import Settings, initial_settings, with_options, with_profile
 from logcluster.client.profiles import arguments
 from logcluster.client.profiles.resolver import name_profile
 from logcluster.client.profiles.store import profiles_path

@@ -12,7 +12,7 @@ from logcluster import worker
 from logcluster.apps.worker.loading import ApplicationFailed, load_handler, load_hook
 from logcluster.apps.worker.restarts import STABLE_MS, Restarts
 from logcluster.apps.worker.status import ProcessStatus, ProcessView, health_problems, readiness_problems
-from logcluster.cli.command import Settings
+from logcluster.cli.global_options import Settings
 from logcluster.cli.root import build
 from logcluster.cli.worker.inheritance import inherited_connection
 from logcluster.cli.worker.logs import LineFormatter

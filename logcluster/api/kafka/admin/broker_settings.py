@@ -13,9 +13,9 @@ from typing import Any, Final
 from logcluster.api.kafka.admin.config_changes import Change, ConfigChanges, Edit, changes_of
 from logcluster.api.kafka.admin.config_entries import OF_TOPICS, ConfigEntry, ConfigSource, ConfigType
 from logcluster.broker.requests.admin import ConfigValue
-from logcluster.config import NodeConfig
 from logcluster.config.dynamic import Setting, all_settings, as_text, dynamic_setting, public_text
 from logcluster.config.live import LiveSettings
+from logcluster.config.node import NodeConfig
 from logcluster.core.controller.throttle_settings import FOLLOWER_RATE_SETTING, LEADER_RATE_SETTING
 from logcluster.core.controller.topics import REPLICATION_FACTOR_DEFAULT
 from logcluster.core.metadata.image import MetadataImage

@@ -6,7 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.apps.console.failures import is_denial
 from logcluster.apps.routing.entries import key_of
@@ -14,7 +14,6 @@ from logcluster.model.errors import BrokerNotAvailable, LogClusterError, QueueNo
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
 
 if TYPE_CHECKING:
-    from logcluster.apps.console.management.call import Row
     from logcluster.client.admin.routing import RoutingAdmin
     from logcluster.runtime.clock import Clock
 
@@ -71,15 +70,15 @@ class Reading(NamedTuple):
         return 1000 * change / max(WINDOW_MS_MIN, self.latest.at_ms - self.base.at_ms)
 
 
-def summary(readings: Collection[Reading]) -> Row:
+def summary(readings: Collection[Reading]) -> dict[str, Any]:
     """The sums of the queues' figures, with the rates that are known."""
     sums: Counter[str] = Counter()
     for reading in readings:
         sums.update(reading.latest.figures)
     has_rates = all(reading.has_rates for reading in readings)
 
-    def fields(names: Sequence[str]) -> Row:
-        row: Row = {name: sums[name] for name in names}
+    def fields(names: Sequence[str]) -> dict[str, Any]:
+        row: dict[str, Any] = {name: sums[name] for name in names}
         for name in names if has_rates else ():
             row[f"{name}_details"] = {"rate": round(sum((reading.rate(name) for reading in readings), 0.0), 3)}
         return row

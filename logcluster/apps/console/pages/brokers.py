@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from logcluster.client.admin.moves import MoveFacts
     from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
     from logcluster.overview.monitor import Observation
-    from logcluster.overview.view import BrokerRow
+    from logcluster.overview.rows import BrokerRow
 
 MOVES_PER_PAGE: Final = 20
 STATUS_TIMEOUT_MS: Final = 1_000

@@ -12,7 +12,7 @@ from logcluster.overview.cluster_checks import NOT_CHECKED, Check, Status, names
 from logcluster.overview.health import is_problem, summary
 
 if TYPE_CHECKING:
-    from logcluster.overview.view import TopicRow, View
+    from logcluster.overview.rows import TopicRow, View
 
 _TITLES: Final = {
     "cluster-reachable": "The cluster is not responding",

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from logcluster.apps.console.context import Context
-    from logcluster.overview.view import QueueRow, View
+    from logcluster.overview.rows import QueueRow, View
 
 ROWS_MAX: Final = 5
 

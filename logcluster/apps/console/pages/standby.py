@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from logcluster.apps.console.context import Context, Outcome
     from logcluster.apps.standby.values import Status
-    from logcluster.overview.view import View
+    from logcluster.overview.rows import View
 
 TOPICS_SHOWN: Final = 50
 _TONES: Final = {"following": "ok", "promoted": "ok", "stalled": "warning", "stopped": "danger", "diverged": "danger"}

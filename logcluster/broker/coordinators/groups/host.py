@@ -49,7 +49,8 @@ from logcluster.core.coordinators.groups.requests import (
 from logcluster.core.coordinators.machine import Result
 from logcluster.model.errors import CoordinatorLoadInProgress, LeaderNotAvailable, LogClusterError, UnknownMemberId
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
-from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
+from logcluster.model.transaction_ports import AddToTransaction
+from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.interval import Interval
 

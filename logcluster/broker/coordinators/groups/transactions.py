@@ -26,7 +26,8 @@ from logcluster.model.errors import (
     TransactionAborted,
 )
 from logcluster.model.probes import probe
-from logcluster.model.transactions import AddToTransaction, Outcome, TransactionIdentity
+from logcluster.model.transaction_ports import AddToTransaction
+from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.clock import Clock
 
 

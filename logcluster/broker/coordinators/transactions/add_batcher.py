@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from logcluster.model.errors import Disconnected, LogClusterError
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey
-from logcluster.model.transactions import AddToTransaction, TransactionIdentity
+from logcluster.model.transaction_ports import AddToTransaction
+from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
 
 

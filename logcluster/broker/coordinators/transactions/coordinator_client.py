@@ -12,7 +12,8 @@ from logcluster.broker.metadata.controller_client import Channels
 from logcluster.broker.peers import LocalCall, Peers, RemoteCall, RetryPolicy
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey
-from logcluster.model.transactions import AddToTransaction, RefusalReport, ReportRefusals, TransactionIdentity
+from logcluster.model.transaction_ports import AddToTransaction, ReportRefusals
+from logcluster.model.transactions import RefusalReport, TransactionIdentity
 from logcluster.runtime.clock import Clock
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as pb, transactions_pb2_grpc
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as public_pb

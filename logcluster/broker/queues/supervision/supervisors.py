@@ -41,7 +41,7 @@ class Supervisors:
         self.queues = queues
         self.on_deleted = on_deleted
         self._environment = queues.environment
-        self._environment.on_open = self._on_open
+        queues.on_open = self._on_open
         self._supervisors: dict[Leadership, Supervisor] = {}
         self._awake: dict[Supervisor, None] = {}
         self._deleting: dict[FinishedDeletion, None] = {}

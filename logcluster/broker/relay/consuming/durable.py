@@ -11,9 +11,8 @@ from itertools import count
 from logcluster.broker.metadata.pauses import late_request
 from logcluster.broker.peer_stream import PeerStream
 from logcluster.broker.queues.open_transactions import await_transactions
-from logcluster.broker.relay.consuming.attachment import Attachment
+from logcluster.broker.relay.consuming.attachment import Attachment, DurableHolder
 from logcluster.broker.relay.consuming.environment import Environment
-from logcluster.broker.relay.consuming.holders import DurableHolder
 from logcluster.broker.relay.consuming.leader import Leader
 from logcluster.broker.relay.consuming.link import Link
 from logcluster.broker.relay.consuming.messages import Operation

@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
-from logcluster.broker.relay.consuming.messages import Event, Outbox
+from logcluster.broker.relay.consuming.messages import Event, Operation, Outbox
 
-if TYPE_CHECKING:
-    from logcluster.broker.relay.consuming.served_queue import ServedQueue
+
+class SubscribedQueue(Protocol):
+    """The inputs of a queue at its leader."""
+
+    def post(self, subscriber: Subscriber, operation: Operation) -> None:
+        """Queue an operation."""
+
+    def detach(self, subscriber: Subscriber, *, is_dead: bool = False) -> None:
+        """End an attachment."""
+
+    def wake(self) -> None:
+        """Look for work."""
 
 
 class Listener:
@@ -30,7 +40,7 @@ class Listener:
         self.abort = abort
         self.outbox: Outbox[Event] = Outbox(wake)
         self.subscribers: dict[int, Subscriber] = {}
-        self.stalled: dict[ServedQueue, None] = {}
+        self.stalled: dict[SubscribedQueue, None] = {}
 
     def take_events(self) -> list[Event]:
         """Return the events of the next frame."""
@@ -52,7 +62,7 @@ class Subscriber:
 
     __slots__ = ("handle", "holders", "is_attached", "is_stalled", "listener", "queue")
 
-    def __init__(self, listener: Listener, handle: int, queue: ServedQueue) -> None:
+    def __init__(self, listener: Listener, handle: int, queue: SubscribedQueue) -> None:
         self.listener = listener
         self.handle = handle
         self.queue = queue

@@ -20,7 +20,7 @@ from logcluster.broker.controller.quorum_changes import ChangeVoter, QuorumChang
 from logcluster.broker.requests.access import Operation
 from logcluster.broker.requests.admin.retries import Retry
 from logcluster.broker.requests.audit import AuditRecord
-from logcluster.config import NodeConfig
+from logcluster.config.node import NodeConfig
 from logcluster.core.controller import requests
 from logcluster.core.controller.balance_requests import DescribeBalance
 from logcluster.core.controller.rights_requests import CreateAccessKey

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from logcluster.broker.catalog.ports import Catalog
-from logcluster.broker.relay.consuming.holders import DurableHolder
+from logcluster.broker.relay.consuming.attachment import DurableHolder
 from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOptions, Fetcher, Holder, Outcome
 from logcluster.broker.requests.routing_session import RoutingSession
 from logcluster.core.amqp.messages import Publication

@@ -10,8 +10,8 @@ import pytest
 import typer
 
 import logcluster
-from logcluster.cli.command import Settings, initial_settings, with_options
 from logcluster.cli.connection import open_client
+from logcluster.cli.global_options import Settings, initial_settings, with_options
 from logcluster.cli.passwords import split_new_password_file
 from logcluster.cli.top.login import pages_for
 from logcluster.model.tls import Tls

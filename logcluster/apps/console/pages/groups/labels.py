@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from logcluster.overview.lag_findings import STUCK_MS, WAITING_MS
 
 if TYPE_CHECKING:
-    from logcluster.overview.view import GroupRow
+    from logcluster.overview.rows import GroupRow
 
 
 def state_badge(state: str) -> tuple[str, str]:

@@ -15,8 +15,9 @@ from logcluster.apps.console.routing import Routes
 from logcluster.model.errors import NotFound
 from logcluster.model.queue_names import QueueName
 from logcluster.model.routing.entries import resource_name
+from logcluster.overview.rows import QueueRow
 from logcluster.overview.snapshot import QueueSnapshot
-from logcluster.overview.view import QueueRow, queue_row
+from logcluster.overview.view import queue_row
 from logcluster.runtime.fan_out import fan_out
 
 _ROW_TIMEOUT_MS: Final = 500
