@@ -79,7 +79,7 @@ class PartitionLog:
         self.directory = join(log_directory, metadata.directory_name)
         self._config = config
         self.space = space
-        """The room on the disk; None where nobody asks."""
+        """Tracks the free space of the disk; None disables the checks."""
         self.leader_epochs: LeaderEpochHistory = recovered.leader_epochs
         self.log_start_offset = recovered.log_start_offset
         self.log_end_offset = recovered.log_end_offset
@@ -164,7 +164,7 @@ class PartitionLog:
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all segments, preallocated zeros not counted."""
+        """The size of all segments, without preallocated space."""
         return self._segments.size_bytes
 
     @property
@@ -173,7 +173,7 @@ class PartitionLog:
 
     @property
     def is_small(self) -> bool:
-        """Whether a start reads all of it sooner than a stop writes what would spare that."""
+        """Whether a full scan at startup is cheaper than writing the files at shutdown that would avoid it."""
         return self._segments.is_small and self.log_start_offset == 0
 
     @property
@@ -188,12 +188,12 @@ class PartitionLog:
 
     @property
     def recovery_point(self) -> int:
-        """What the checkpoint may promise: below it everything is synced, described and not truncated any more."""
+        """The checkpoint offset. Records below it are synced, have stored epochs and are never truncated."""
         return min(self.flushed_offset, max(self.high_watermark, self.log_start_offset), self._history.described_offset)
 
     @property
     def is_held_back(self) -> bool:
-        """Whether the checkpoint could promise more if the leader epochs were written."""
+        """Whether writing the leader epochs would advance the recovery point."""
         return self._history.described_offset == self.recovery_point < min(self.flushed_offset, self.high_watermark)
 
     @property
@@ -211,7 +211,7 @@ class PartitionLog:
         return self.log_start_offset if end is None else end.end_offset
 
     def fail(self, error: LogClusterError) -> None:
-        """Refuse every operation from now on; the first reason counts. Callable from any thread."""
+        """Fail all further operations. The first error is kept. May be called on any thread."""
         self._health.fail(error)
 
     def check(self) -> None:
@@ -238,7 +238,7 @@ class PartitionLog:
         return self._tail.since(start_offset, size_bytes_max)
 
     def read_tail(self, start_offset: int, *, size_bytes_max: int, end_offset: int) -> LogRead | None:
-        """As `read`, from memory only: None when the offset is no longer there and `read` must be asked.
+        """Like `read`, but only from the tail cache. Return None if the offset is not cached; then call `read`.
 
         Raises: OffsetOutOfRange, as `read`.
         """
@@ -252,16 +252,16 @@ class PartitionLog:
         return self._tail.read(start_offset, size_bytes_max=size_bytes_max, end_offset=end_offset)
 
     def read(self, start_offset: int, *, size_bytes_max: int, end_offset: int) -> LogRead:
-        """Whole batches from the one that holds `start_offset`, none at or after `end_offset`; on any thread.
+        """Return whole batches, from the one that contains `start_offset` up to `end_offset`; on any thread.
 
         At least one batch is returned, even if it is larger than `size_bytes_max`, when there is one below `end_offset`
-        (the reader's ceiling: high watermark, last stable offset or log end). Every batch is verified: its checksum,
-        then that it continues the one before, and that its leader epoch is the one the history knows for it.
+        (the high watermark, the last stable offset or the log end). Each batch is verified: its checksum, that its
+        offset follows the previous batch, and that its leader epoch matches the epoch history.
 
         Raises:
             OffsetOutOfRange: `start_offset` is below the log start or above the log end.
-            CorruptLog: the bytes on disk are damaged; the log is failed.
-            OffsetNotAvailable: the log is being cut; ask again.
+            CorruptLog: the bytes on disk are damaged; the log has failed.
+            OffsetNotAvailable: the log is being truncated; retry.
         """
         self._health.check_usable()
         self._check_range(start_offset)
@@ -272,9 +272,9 @@ class PartitionLog:
     def offset_for_timestamp(
         self, timestamp_ms: int, *, start_offset: int = 0, end_offset: int | None = None, now_ms: int | None = None
     ) -> TimestampOffset | None:
-        """The first record not older than `timestamp_ms`, below `end_offset`; on any thread.
+        """Find the first record with at least `timestamp_ms`, below `end_offset`; on any thread.
 
-        With `now_ms`, the broker's wall clock, records that are stamped far ahead of it do not come before others.
+        Given `now_ms`, the broker's wall clock, a record with a timestamp far in the future does not hide later ones.
 
         Raises: as `read`.
         """
@@ -291,7 +291,7 @@ class PartitionLog:
         return self._reader.find_newest(self._offsets(start_offset, end_offset))
 
     def headers_from(self, offset: int) -> Iterator[BatchHeader]:
-        """Headers of all batches from the one that holds `offset` on; while nothing is truncated.
+        """Iterate over the headers from the batch that contains `offset`. The log must not be truncated meanwhile.
 
         Raises: as `read`, while iterating.
         """
@@ -315,17 +315,17 @@ class PartitionLog:
         now_ms: int | None = None,
         allow_gap: bool = False,
     ) -> None:
-        """Append one or more whole batches, stamped with offset and leader epoch; visible to readers at once.
+        """Append whole batches that already have their offsets and leader epoch. They can be read at once.
 
         Args:
-            data: the bytes, kept in memory too: not to be changed afterwards.
-            headers: those of `data` as stamped, if the caller has them; checksums are the caller's to check.
+            data: the batches. The tail cache keeps a reference, so the caller must not change them.
+            headers: the parsed headers of `data`, if the caller has them. The caller verifies the checksums.
             allow_gap: whether an offset may be above the log end, as for followers of compacted logs.
             now_ms: the cluster time, from which the batches age. Without it, they age from their last timestamp.
 
         Raises:
-            DiskFull, Overloaded: nothing was written, and the log goes on as it was.
-            StorageFailure: the disk failed; how much was written is unknown and the log is failed for good.
+            DiskFull, Overloaded: nothing was written, and the log remains usable.
+            StorageFailure: the disk failed; an unknown part was written, and the log has failed permanently.
             InvariantViolation: offsets or epochs do not continue the log; nothing was written.
         """
         if self._health.failure is not None or self.files.is_truncating:
@@ -382,7 +382,7 @@ class PartitionLog:
             raise (self._disk_full() if is_disk_full(error) else self._health.step_failed(error)) from error
 
     def _segment_for_append(self, size_bytes: int, end_offset: int, time_ms: int) -> Segment:
-        """The active segment, or a new one if there is none or it must be closed."""
+        """Return the active segment, or a new one if there is none or it must roll."""
         active = self._segments.active
         if active is None:
             active = self.files.add_segment(self.log_end_offset)
@@ -420,7 +420,11 @@ class PartitionLog:
             self._history.assign(header.leader_epoch, header.base_offset)
 
     def _append_failed(self, error: OSError) -> LogClusterError:
-        """Running out is no failure while nothing of the batch is left: no part of it was synced or counted."""
+        """Return the error of a failed append.
+
+        A lack of space, descriptors or memory does not fail the log if no part of the batch remains, because then none
+        was synced or counted.
+        """
         active = self._segments.active
         is_undone = active is None or active.next_offset == self.log_end_offset
         if not (is_undone and (is_disk_full(error) or is_exhausted(error))):
@@ -436,7 +440,7 @@ class PartitionLog:
         return DiskFull(f"the disk of {self._log_directory} is full{cause}", path=self._log_directory)
 
     def assign_leader_epoch(self, leader_epoch: int) -> None:
-        """Note that `leader_epoch` starts at the log end, although nothing is written in it yet."""
+        """Record that `leader_epoch` starts at the log end offset, before any record is written in it."""
         self._check_writable()
         self._history.assign(leader_epoch, self.log_end_offset)
 
@@ -448,24 +452,24 @@ class PartitionLog:
         probe("storage.segment.rolled")
         failpoint("storage.log.roll.before_snapshot")
         if self.on_roll is not None:
-            with suppress(Overloaded):  # a restart then reads on from an older snapshot
+            with suppress(Overloaded):  # a restart then replays from an older snapshot
                 self.on_roll(segment.base_offset)
         return segment
 
     # -- flush ------------------------------------------------------------------------------------------------------
 
     def prepare_flush(self, *, with_epochs: bool = False) -> PendingFlush | None:
-        """What to sync so that everything appended so far is durable; None when all is, or the files are in use.
+        """Return the flush that makes all appends durable; None if they are, or during another flush or a truncation.
 
-        With `with_epochs`, what only the checkpoint or compaction waits for is written, too.
-        The caller runs `PendingFlush.run` on a thread and hands it to `complete_flush` afterwards, also when it failed.
+        `with_epochs` also writes the leader epochs and indexes, which only the checkpoint and compaction need.
+        The caller runs `PendingFlush.run` on a thread, and then calls `complete_flush`, even after a failure.
         """
         if self._health.failure is not None:
             self._health.check_usable()
-        is_wanted = self.flushed_offset < self.log_end_offset or (
+        is_needed = self.flushed_offset < self.log_end_offset or (
             with_epochs and (self.is_held_back or self.files.has_unindexed)
         )
-        if self.files.in_flight is not None or self.files.is_truncating or not is_wanted:
+        if self.files.in_flight is not None or self.files.is_truncating or not is_needed:
             return None
         return self.files.begin_flush(
             target_offset=self.log_end_offset,
@@ -475,7 +479,7 @@ class PartitionLog:
         )
 
     def complete_flush(self, pending: PendingFlush) -> int:
-        """Publish what `pending` made durable; returns `flushed_offset`, which moves only if `run` succeeded."""
+        """Finish a flush, and return `flushed_offset`, which advances only if `run` succeeded."""
         self.files.end_flush(pending)
         if not pending.is_postponed:
             self.mark_flushed(pending.target_offset, pending.generation)
@@ -496,7 +500,7 @@ class PartitionLog:
             self.flushed_offset = offset
 
     def flush(self) -> int:
-        """Prepare, run and complete one flush here and now, leader epochs included; blocks.
+        """Flush synchronously, including the leader epochs; blocks.
 
         Raises: as `PendingFlush.run`.
         """
@@ -511,11 +515,11 @@ class PartitionLog:
     # -- truncation -------------------------------------------------------------------------------------------------
 
     def begin_truncation(self, offset: int) -> Truncation | None:
-        """Begin to drop every batch that reaches beyond `offset`; None if there is none.
+        """Start to remove every batch with records at or above `offset`. Return None if there is none.
 
         An offset below the log start empties the log, and so does one inside the batch that holds the log start, which
-        then stays where it is. The caller runs the truncation in a `TruncationGroup`, and hands it to
-        `complete_truncation` afterwards, also when it failed.
+        then stays where it is. The caller runs the truncation in a `TruncationGroup`, and then calls
+        `complete_truncation`, even after a failure.
         """
         self._check_writable()
         if offset >= self.log_end_offset:
@@ -523,7 +527,7 @@ class PartitionLog:
         return self._begin_truncation(offset, is_restart=offset < self.log_start_offset, producers=b"")
 
     def begin_restart(self, offset: int, producers: bytes = b"") -> Truncation:
-        """As `begin_truncation`, but drop everything, so that the log starts and ends at `offset`.
+        """Like `begin_truncation`, but remove all records, so that the log starts and ends at `offset`.
 
         Args:
             producers: the snapshot of the producer state below `offset`, if there is any.
@@ -550,12 +554,12 @@ class PartitionLog:
         )
 
     def complete_truncation(self, truncation: Truncation) -> int:
-        """Publish what `truncation` made durable; returns the new log end.
+        """Apply a finished truncation to the state in memory, and return the new log end offset.
 
         Raises:
-            CorruptLog: stored data is damaged where it has to be looked at; nothing was cut, and the log is failed.
-            DiskFull, Overloaded: space, descriptors or memory have run out; nothing was cut.
-            StorageFailure: the disk failed; the log is failed for good.
+            CorruptLog: the data that had to be scanned is damaged; nothing was truncated, and the log has failed.
+            DiskFull, Overloaded: space, descriptors or memory have run out; nothing was truncated.
+            StorageFailure: the disk failed; the log has failed permanently.
         """
         try:
             truncation.check_durable()
@@ -574,12 +578,12 @@ class PartitionLog:
             self.files.end_truncation(self.log_end_offset)
 
     def truncate_to(self, offset: int) -> int:
-        """Begin, run and complete a truncation here and now; blocks. Raises: as `complete_truncation`."""
+        """Truncate synchronously; blocks. Raises: as `complete_truncation`."""
         truncation = self.begin_truncation(offset)
         return self.log_end_offset if truncation is None else self._truncate_now(truncation)
 
     def truncate_fully_and_start_at(self, offset: int, producers: bytes = b"") -> None:
-        """Begin, run and complete a restart here and now; blocks. Raises: as `complete_truncation`."""
+        """Empty the log synchronously, and continue at `offset`; blocks. Raises: as `complete_truncation`."""
         self._truncate_now(self.begin_restart(offset, producers))
 
     def _truncate_now(self, truncation: Truncation) -> int:
@@ -592,7 +596,7 @@ class PartitionLog:
     # -- retention --------------------------------------------------------------------------------------------------
 
     def advance_log_start(self, offset: int) -> bool:
-        """Hide everything below `offset`; returns whether the log start moved. Segments go with the next retention.
+        """Raise the log start offset, and return whether it moved. The next retention pass deletes the segments.
 
         Raises: OffsetOutOfRange: `offset` is above the log end.
         """
@@ -616,11 +620,11 @@ class PartitionLog:
         release: Release | None = None,
         only_hide: bool = False,
     ) -> list[DeletedSegment]:
-        """Delete the oldest segments as `count_deletable` says; the files are renamed, see `take_trash`.
+        """Delete the oldest segments that `count_deletable` selects. Their files are only renamed; see `take_trash`.
 
         With `only_hide`, the segments are closed and the log start moves past them. A later call deletes them.
 
-        Raises: StorageFailure: the disk failed; the log is failed for good.
+        Raises: StorageFailure: the disk failed; the log has failed permanently.
         """
         self._health.check_usable()
         if self.files.is_truncating:
@@ -640,23 +644,23 @@ class PartitionLog:
         )
         if count == 0:
             return []
-        doomed = segments[:count]
+        deletable = segments[:count]
         if only_hide:
-            self.advance_log_start(doomed[-1].next_offset)
+            self.advance_log_start(deletable[-1].next_offset)
             self.close_hidden_segments(high_watermark)
             return []
 
         def delete() -> None:
             probe("storage.retention.deleted_segments")
-            self.files.remove_oldest(doomed)
-            self.advance_log_start(doomed[-1].next_offset)
-            self._snapshots.remove_below(doomed[-1].next_offset)
+            self.files.remove_oldest(deletable)
+            self.advance_log_start(deletable[-1].next_offset)
+            self._snapshots.remove_below(deletable[-1].next_offset)
 
         with self._segments.changing_files():
             if count == len(segments):
                 self._health.attempt(lambda: self._roll_for_retention(segments[-1]))
             self._health.on_disk(delete)
-        return [DeletedSegment(segment.base_offset, segment.next_offset, segment.size_bytes) for segment in doomed]
+        return [DeletedSegment(segment.base_offset, segment.next_offset, segment.size_bytes) for segment in deletable]
 
     def close_hidden_segments(self, high_watermark: int) -> int | None:
         """Close the segments that lie wholly below the log start, and return their end; None if there are none.
@@ -674,7 +678,7 @@ class PartitionLog:
         return last.next_offset
 
     def close_active_segment(self) -> None:
-        """Start a new segment, unless the active one is empty or there is no room or descriptor for another file.
+        """Roll the active segment, unless it is empty or there is no space or descriptor for another file.
 
         Raises: StorageFailure, as `append`.
         """
@@ -692,13 +696,13 @@ class PartitionLog:
         self._roll(active)
 
     def take_trash(self) -> list[str]:
-        """Paths of renamed files that nobody has removed yet; they are the caller's to remove."""
+        """Return the paths of the files that were renamed for deletion. The caller must remove them."""
         return self.files.take_trash()
 
     # -- producer snapshots -----------------------------------------------------------------------------------------
 
     def write_producer_snapshot(self, offset: int, payload: bytes) -> None:
-        """Keep the producer state after all batches below `offset`; not while the log has no data, or the disk no room.
+        """Store the producer state of the batches below `offset`. Skipped if the log has no data or the disk is full.
 
         Raises: as `apply_retention`.
         """
@@ -711,7 +715,7 @@ class PartitionLog:
         self._health.attempt(lambda: self._snapshots.sync(offset))
 
     def latest_producer_snapshot(self, offset_max: int | None = None) -> tuple[int, bytes] | None:
-        """The newest sound snapshot at or below `offset_max` (default: the log end), with its offset."""
+        """The newest valid snapshot at or below `offset_max` (default: the log end), with its offset."""
         self._health.check_usable()
         limit = self.log_end_offset if offset_max is None else offset_max
         return self._health.attempt(lambda: self._snapshots.latest(limit))
@@ -723,7 +727,7 @@ class PartitionLog:
     # -- end --------------------------------------------------------------------------------------------------------
 
     def close(self, *, clean: bool) -> None:
-        """End the log; idempotent. With `clean`, a restart finds it as `LogFiles.finish` leaves it; blocks.
+        """Close the log; idempotent; blocks. With `clean`, first write what a restart needs (`LogFiles.finish`).
 
         Raises: StorageFailure: the disk failed, so that the shutdown was not clean.
         """

@@ -1,7 +1,7 @@
 """One segment of a log: a file of batches named by its base offset, and its sparse index.
 
 The file is preallocated in growing steps, so `size_bytes` (what was appended) is tracked here and may be less than the
-file's size; the rest is zeros, and is cut off when the segment is closed. Readers open the file for themselves, so a
+file's size; the rest is zeros, and is trimmed when the segment is closed. Readers open the file for themselves, so a
 segment keeps a handle only while it is written or unsynced. Failures are `OSError`, and `CorruptLog` where batches
 are read; the log decides what they mean.
 """
@@ -83,7 +83,7 @@ class Segment:
         self.has_gaps = has_gaps
         """Whether offsets may be missing between batches."""
         self.has_transactions = has_transactions
-        """Whether there may be batches of transactions; then the index has to know what was aborted."""
+        """Whether it may contain transactional batches. If so, the index must list the aborted transactions."""
         self.size_bytes = 0
         self.batch_count = 0
         self.began_ms = NO_TIMESTAMP
@@ -103,10 +103,10 @@ class Segment:
         has_gaps: bool = False,
         transactions_from: int = OFFSET_MAX,
     ) -> Segment | None:
-        """Take a closed segment from its index file; None when that is missing or does not fit the segment.
+        """Load a closed segment from its index file. Return None if that is missing or does not match the segment.
 
         Args:
-            transactions_from: below it no batch of the log belongs to a transaction.
+            transactions_from: no batch of the log below this offset is transactional.
         """
         segment = cls(filesystem, directory, base_offset, has_gaps=has_gaps)
         data = read_whole(filesystem, segment.index_path)
@@ -125,7 +125,7 @@ class Segment:
             file.close()
         if summary.base_offset != base_offset or summary.size_bytes != file_size_bytes:
             return None
-        segment._index = None  # loaded when somebody reads
+        segment._index = None  # loaded on the first read
         segment._allocated_bytes = file_size_bytes
         segment.size_bytes = summary.size_bytes
         segment.next_offset = summary.next_offset
@@ -144,7 +144,7 @@ class Segment:
         """The index; read from its file, or rebuilt by a scan, when it is not in memory.
 
         Raises:
-            CorruptLog: the scan met damage.
+            CorruptLog: the scan found a damaged batch.
         """
         index = self._index
         if index is None:
@@ -169,7 +169,7 @@ class Segment:
         end_position: int | None = None,
         epochs: LeaderEpochHistory | None = None,
     ) -> BatchScan:
-        """Verify batch after batch from the beginning, or from a position that `index` gave."""
+        """Scan and verify the batches from the start of the file, or from a position taken from `index`."""
         indexed_offset = None if index is None else index.offset_at(position)
         return BatchScan(
             file,
@@ -184,11 +184,11 @@ class Segment:
         )
 
     def damaged(self, position: int, problem: str) -> CorruptLog:
-        """The error that says what is wrong with the batch at `position`."""
+        """Return the error for a damaged batch at `position`."""
         return CorruptLog(f"{self.path}: at byte {position}: {problem}", path=self.path, position=position)
 
     def summary(self) -> SegmentSummary:
-        """What the index file says of the segment."""
+        """The properties of the segment that its index file stores."""
         return SegmentSummary(
             self.base_offset,
             self.size_bytes,
@@ -200,11 +200,11 @@ class Segment:
         )
 
     def open_for_read(self) -> File:
-        """A handle of the reader's own, so that closing or deleting the segment never pulls it away."""
+        """Open a separate handle for a reader, which stays valid if the segment is closed or deleted."""
         return self._filesystem.open(self.path)
 
     def open_for_append(self, *, create: bool = False) -> File:
-        """The handle for writing and syncing; opened when it is not."""
+        """Return the handle for writing and syncing, and open it if necessary."""
         file = self.file
         if file is None:
             file = self._filesystem.open(self.path, create=create)
@@ -221,7 +221,7 @@ class Segment:
     ) -> None:
         """Write whole batches at the end; `headers` are those of `data`, in order.
 
-        When the disk is full, or descriptors or memory have run out, nothing of them is left in the file.
+        If space, descriptors or memory run out, no part of the batches remains in the file.
         """
         start = position = self.size_bytes
         end = start + len(data)
@@ -229,7 +229,7 @@ class Segment:
         if self._index is None:  # before the write, after which nothing may fail
             self._index = self._load_index()
         if end > self._allocated_bytes and config.preallocate:
-            self._reserve(file, end, config, space)
+            self._preallocate(file, end, config, space)
         try:
             file.write_at(start, data)
         except OSError as error:
@@ -255,7 +255,7 @@ class Segment:
         self._allocated_bytes = self.size_bytes
 
     def note(self, position: int, header: BatchHeader, index_interval_bytes: int) -> None:
-        """Account for a batch that is in the file at `position`, unless it is a filler."""
+        """Update the index, timestamps and end offset for the batch at `position`. Fillers are ignored."""
         base_offset, timestamp_ms = header.base_offset, header.max_timestamp_ms
         if timestamp_ms < 0 and is_filler(header):
             return
@@ -271,12 +271,12 @@ class Segment:
         self.batch_count += 1
 
     def note_marker(self, marker: ControlRecord | None) -> None:
-        """Account for what the batch that was noted last says of a transaction."""
+        """Add the transaction marker of the last batch, if it has one, to the index."""
         if marker is not None:
             self.has_transactions = True
             self.index.aborted.note(marker)
 
-    def _reserve(self, file: File, end: int, config: LogConfig, space: DiskSpace | None) -> None:
+    def _preallocate(self, file: File, end: int, config: LogConfig, space: DiskSpace | None) -> None:
         step = min(max(self._allocated_bytes, config.preallocate_bytes_min), config.preallocate_bytes_max)
         target = max(end, min(self._allocated_bytes + step, config.segment_bytes))
         if space is not None and not space.may_reserve(target - self._allocated_bytes):
@@ -285,33 +285,33 @@ class Segment:
             file.preallocate(target)
         except OSError:
             probe("storage.preallocate.failed")
-            # Nothing is written yet, so this is no failure: the write that follows decides. Try again a step later.
+            # Not a failure: nothing is written yet, and the write itself may succeed. Retry one step later.
             self._allocated_bytes = max(end, self._allocated_bytes) + config.preallocate_bytes_min
             return
         self._allocated_bytes = target
 
     def reserve_to(self, size_bytes: int) -> None:
-        """Reserve blocks of a new segment, which `DiskSpace` has allowed.
+        """Preallocate a new segment. The caller has checked `DiskSpace`.
 
-        Raises: OSError: there is no room, or the disk failed.
+        Raises: OSError: the disk is full or has failed.
         """
         self.open_for_append().preallocate(size_bytes)
         self._allocated_bytes = size_bytes
 
     @property
     def last_write_ms(self) -> int:
-        """When the last batch was written, by the machine's clock; asks the disk."""
+        """When the last batch was written, by the machine's clock. Reads the file's modification time."""
         return self._filesystem.modified_ms(self.path)
 
     @contextmanager
     def keeping_last_write(self) -> Iterator[None]:
-        """What is done to the file inside adds no batch, so it does not count as the last write."""
+        """Preserve the file's modification time across a change that adds no batch."""
         last_write_ms = self.last_write_ms
         yield
         self._filesystem.set_modified_ms(self.path, last_write_ms)
 
     def trim(self) -> None:
-        """Cut off what follows the last batch, as preallocated zeros do; durable with the next sync."""
+        """Remove everything after the last batch, such as preallocated space. The next sync makes this durable."""
         with self.keeping_last_write():
             self.open_for_append().truncate(self.size_bytes)
         self._allocated_bytes = self.size_bytes
@@ -323,7 +323,7 @@ class Segment:
         write_whole(self._filesystem, self._directory, name, data, durable=False)
 
     def truncate_file(self, position: int) -> None:
-        """Cut the file durably; on any thread. `shrink_to` is to follow."""
+        """Truncate the file and sync it; on any thread. Call `shrink_to` afterwards."""
         file = self.open_for_append()
         with self.keeping_last_write():
             file.truncate(position)
@@ -333,25 +333,25 @@ class Segment:
         if self._filesystem.exists(self.index_path):
             self._filesystem.remove(self.index_path)
 
-    def shrink_to(self, left: Segment) -> None:
-        """Forget every batch that is not in `left`, what `recount` found below the cut."""
-        self._index = left.index
-        self._allocated_bytes = self.size_bytes = left.size_bytes
-        self.batch_count = left.batch_count
-        self.first_timestamp_ms = left.first_timestamp_ms
-        self.max_timestamp_ms = left.max_timestamp_ms
-        self.max_timestamp_offset = left.max_timestamp_offset
-        self.next_offset = left.next_offset
+    def shrink_to(self, kept: Segment) -> None:
+        """Adopt the state of `kept`, which `recount` has computed for the batches that a truncation keeps."""
+        self._index = kept.index
+        self._allocated_bytes = self.size_bytes = kept.size_bytes
+        self.batch_count = kept.batch_count
+        self.first_timestamp_ms = kept.first_timestamp_ms
+        self.max_timestamp_ms = kept.max_timestamp_ms
+        self.max_timestamp_offset = kept.max_timestamp_offset
+        self.next_offset = kept.next_offset
 
     def recount(self, size_bytes: int, config: LogConfig, epochs: LeaderEpochHistory | None = None) -> Segment:
-        """Index, timestamps and end of what lies below `size_bytes`, from every batch there; nothing is changed.
+        """Scan the first `size_bytes`, and return a new segment with their index, timestamps and end offset.
 
-        The result excludes any fillers at the end.
+        This segment is not changed. The result excludes any fillers at the end.
 
         Raises:
             CorruptLog: a batch is damaged.
         """
-        fresh = Segment(
+        rebuilt = Segment(
             self._filesystem,
             self._directory,
             self.base_offset,
@@ -360,28 +360,28 @@ class Segment:
         )
         file = self.open_for_read()
         try:
-            # Only the batch after the last one can show that its offset was raised.
+            # Scan one batch further: only the next batch can reveal that damage has raised the last one's offset.
             # ablation overlap-before-truncation: self.scan(file, end_position=size_bytes, epochs=epochs)
             scan = self.scan(file, end_position=max(size_bytes, self.size_bytes), epochs=epochs)
             for position, header in scan:
                 if position >= size_bytes:
                     break
-                fresh.note(position, header, index_interval_bytes=config.index_interval_bytes)
-                fresh.note_marker(scan.marker(position, header))
+                rebuilt.note(position, header, index_interval_bytes=config.index_interval_bytes)
+                rebuilt.note_marker(scan.marker(position, header))
                 # ablation fillers-truncated: True
                 if not is_filler(header):
-                    fresh.size_bytes = scan.position
+                    rebuilt.size_bytes = scan.position
         finally:
             file.close()
         if scan.problem is not None:
             raise self.damaged(scan.position, scan.problem)
-        return fresh
+        return rebuilt
 
     def find_batch(self, offset: int, epochs: LeaderEpochHistory) -> int:
-        """Position of the first batch that reaches beyond `offset`; the end when there is none.
+        """Return the position of the first batch with records at or above `offset`, or the size if there is none.
 
         Raises:
-            CorruptLog: a batch on the way there is damaged.
+            CorruptLog: a scanned batch is damaged.
         """
         index = self.index
         file = self.open_for_read()
@@ -397,13 +397,13 @@ class Segment:
         return self.size_bytes
 
     def close_file(self) -> None:
-        """Give the write handle back; idempotent."""
+        """Close the write handle; idempotent."""
         file, self.file = self.file, None
         if file is not None:
             file.close()
 
     def mark_deleted(self) -> list[str]:
-        """Rename the files out of the way; returns the new paths, to be removed once readers are done."""
+        """Rename the files for deletion, and return the new paths. They are removed once readers are done."""
         renamed = []
         for path in (self.path, self.index_path):
             if self._filesystem.exists(path):

@@ -1,7 +1,7 @@
 """The journal's files and entries.
 
     journal/<salt>.journal                           entries, from the first byte on
-    journal/<topic id>-<partition>-<epoch>.fence     empty; voids the log's entries up to this fence epoch
+    journal/<topic id>-<partition>-<epoch>.fence     empty; invalidates the log's entries up to this fence epoch
     journal-required                                 empty; shows that a missing journal was not discarded
 
     entry: salt 8 | size of the data 4 | fence epoch 8 | topic id 16 | partition 4 | base offset of the segment 8
@@ -28,7 +28,7 @@ MARKER_FILE: Final = "journal-required"
 JOURNAL_SUFFIX: Final = ".journal"
 SALT_SIZE_BYTES: Final = 8
 DATA_SIZE_BYTES_MAX: Final = 64 * KIB
-"""Writing more than this twice costs more than a sync of its own."""
+"""Larger appends bypass the journal: writing them twice costs more than syncing their segment."""
 HEADER: Final = Struct(">8sIQ16sIQQ")
 CHECKSUM: Final = Struct(">I")
 _FILE_NAME: Final = re.compile(r"([0-9a-f]{16})\.journal")
@@ -58,12 +58,12 @@ def salt_of(name: str) -> bytes | None:
 
 
 def fence_name(key: TopicIdPartition, fence_epoch: int) -> str:
-    """The name of the file that voids a log's entries up to `fence_epoch`."""
+    """The name of the file that invalidates a log's entries up to `fence_epoch`."""
     return f"{key.topic_id.hex()}-{key.partition}-{fence_epoch}.fence"
 
 
 def read_fences(names: Iterable[str]) -> dict[TopicIdPartition, int]:
-    """The highest void fence epoch of each log that has a fence among these files."""
+    """The highest invalidated fence epoch of each log that has a fence among these files."""
     fences: dict[TopicIdPartition, int] = {}
     for match in filter(None, map(_FENCE_NAME.fullmatch, names)):
         key = TopicIdPartition(TopicId(bytes.fromhex(match[1])), int(match[2]))

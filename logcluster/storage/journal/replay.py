@@ -31,7 +31,7 @@ class _Readable(Protocol):
 
 
 def journal_names(filesystem: _Readable, log_directory: str) -> list[str]:
-    """The journal's files. No entry becomes void while these stay the same."""
+    """List the journal's files. No entry is invalidated as long as this list stays the same."""
     directory = join(log_directory, JOURNAL_DIRECTORY)
     return filesystem.list(directory) if filesystem.is_dir(directory) else []
 
@@ -96,7 +96,7 @@ def replay(filesystem: Filesystem, directory: str, segments: Mapping[int, Sequen
 
 
 def joined(writes: Sequence[Write]) -> Iterator[tuple[int, bytearray]]:
-    """Merge adjacent writes, of which there is at least one."""
+    """Merge adjacent writes. `writes` must not be empty."""
     start, run = writes[0][0], bytearray()
     for position, data in writes:
         if position != start + len(run):

@@ -92,7 +92,7 @@ class _CoveredLog(NamedTuple):
 
 @dataclass(slots=True)
 class Fence:
-    """The file that is to void the entries of the log in `directory`."""
+    """The marker file that invalidates the journal entries of the log in `directory`."""
 
     directory: str
     path: str
@@ -102,7 +102,7 @@ class Fence:
 
 
 class _JournalFile:
-    """A file during its time under one salt."""
+    """The state of one journal file under its current salt."""
 
     def __init__(self, file: File, salt: bytes, allocated_bytes: int = 0) -> None:
         self.file = file
@@ -214,7 +214,7 @@ class Journal:
         return Round(active.file, written, rejected)
 
     def _append(self, active: _JournalFile, data: bytes) -> bool:
-        """Returns false if there is no room."""
+        """Write entries to the file. Return false if the journal or the disk is full."""
         end = active.size_bytes + len(data)
         try:
             if active.is_full or (end > active.allocated_bytes and not self._grow(active, end)):
@@ -237,7 +237,7 @@ class Journal:
         try:
             active.file.preallocate(target)
         except OSError:
-            return False  # nothing is written yet, so this is no failure
+            return False  # not a failure, because nothing is written yet
         active.allocated_bytes = target
         return True
 
@@ -253,7 +253,7 @@ class Journal:
         return bool(self._covered(directory))
 
     def begin_fences(self, truncations: Iterable[Truncation]) -> list[Fence]:
-        """The fences that these truncations need. `write_fences` and `end_fences` are to follow."""
+        """Return the fences that these truncations need. Call `write_fences` and then `end_fences` with them."""
         fences = [
             Fence(one.directory, join(self.directory, fence_name(one.key, self._fence_epoch)), covered)
             for one in truncations
@@ -263,7 +263,7 @@ class Journal:
         return fences
 
     def write_fences(self, fences: Sequence[Fence]) -> None:
-        """Sync the logs' segments, and then void their entries.
+        """Sync the logs' segments, and then invalidate their entries.
 
         Raises:
             DiskFull: the entries may still be valid.
@@ -275,7 +275,7 @@ class Journal:
         self._write_back([log for fence in fences for log in fence.covered])
         failpoint("storage.journal.before_fence")
         for fence in fences:
-            with self._needing_space():
+            with self._raising_disk_full():
                 self._filesystem.open(fence.path, create=True).close()
             fence.is_created = True
         # ablation fence-sync: skip
@@ -284,7 +284,7 @@ class Journal:
             fence.is_durable = True
 
     def end_fences(self, fences: Iterable[Fence]) -> None:
-        """Keep the fences until the active file is retired, which is not before the files with their entries."""
+        """Keep the fences until the active file is retired, by which time all the entries that they cover are gone."""
         active = self._active
         for fence in fences:
             if fence.is_created:
@@ -293,7 +293,7 @@ class Journal:
                 active.paths.difference_update(log.paths)
 
     def rotate(self) -> bool:
-        """Continue in the other file. Returns false if that one is not retired yet."""
+        """Switch to the other file. Return false if that one is not retired yet."""
         if self._other.logs or self._other.fences:
             return False
         if self._active.logs or self._active.fences:
@@ -324,7 +324,7 @@ class Journal:
         failpoint("storage.journal.retire.before_rename")
         # ablation journal-new-salt: old.salt
         salt = self._next_salt()
-        with self._needing_space():
+        with self._raising_disk_full():
             self._filesystem.rename(self._path(old.salt), self._path(salt))
         old.salt = salt  # in case this is tried again
         self._filesystem.sync_dir(self.directory)
@@ -334,8 +334,8 @@ class Journal:
         self._other = _JournalFile(old.file, salt, old.allocated_bytes)
 
     @contextmanager
-    def _needing_space(self) -> Iterator[None]:
-        """For an operation that changes nothing if the disk is full, unlike a sync."""
+    def _raising_disk_full(self) -> Iterator[None]:
+        """Raise `DiskFull` if the disk is full. Only for operations that then have no effect, which excludes a sync."""
         try:
             yield
         except OSError as error:
@@ -344,7 +344,7 @@ class Journal:
             raise
 
     def _write_back(self, logs: Sequence[_CoveredLog]) -> None:
-        """Sync by path, which also covers logs that have been quarantined."""
+        """Sync the segments that entries cover. They are opened by path, which also works for quarantined logs."""
         paths = list(dict.fromkeys(path for log in logs for path in log.paths))
         directories: dict[str, None] = {}
         for start in range(0, len(paths), OPEN_FILES_MAX):
