@@ -76,7 +76,7 @@ class FetchRequests:
         ):
             self._known = brokers
             self._settled_ms = self._clock.monotonic_ms() + UNSETTLED_MS
-            self._fetch.end_some_waits()
+            self._fetch.interrupt_waits()
 
     def served(self) -> tuple[Served, ...]:
         """What is answered here."""
@@ -111,7 +111,7 @@ class FetchRequests:
                 size_bytes_min=asked.size_bytes_min,
                 size_bytes_max=size_bytes_max,
                 size_bytes_default=FETCH_SIZE_BYTES_MAX,
-                may_end=True,
+                is_interruptible=True,
             )
         if writer.has_store_error and not any(part.records for part in parts):
             await self._clock.sleep_ms(min(wait_ms, STORE_ERROR_PAUSE_MS))
@@ -133,7 +133,7 @@ class FetchRequests:
         told = {(part.topic, part.partition) for part in parts}
         left = [item for item in items if (item.topic, item.partition) not in told]
         for index, item in enumerate(left, 1):
-            parts.append(writer.part(self._fetch.look(request.caller, item)))
+            parts.append(writer.part(self._fetch.describe(request.caller, item)))
             if not index % PARTITIONS_PER_TURN:
                 request.turns.spend(STEP_COST)
                 await request.turns.next()

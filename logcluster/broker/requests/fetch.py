@@ -25,6 +25,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from logcluster.broker.queues.bodies import SMALL_SIZE_BYTES, is_behind
@@ -69,8 +70,8 @@ from logcluster.runtime.ticks import next_tick
 PARTITION_SIZE_BYTES_DEFAULT: Final = 1 * MIB
 STRICT_RECORD_BYTES_MAX: Final = 15 * MIB
 """A typed record with headers counts as larger than its batch."""
-ENDED_PER_S: Final = 5_000
-"""The rate at which many waits are ended, so that other work gets its turns."""
+WAKEUPS_PER_S: Final = 5_000
+"""The rate at which waiting fetches are woken in bulk, so that other work is not starved."""
 FOLLOWER_RECHECK_MS: Final = 500
 """How often a fetch that waits at a follower checks that the follower may still serve it."""
 ISOLATED_WAIT_MS: Final = 1_000
@@ -88,15 +89,15 @@ class FetchPartition(NamedTuple):
     partition: int
     fetch_offset: int
     topic_id: bytes = b""
-    """Empty: of whichever topic has the name."""
+    """If empty, the topic is identified by its name alone."""
     leader_epoch: int | None = None
-    """In which the client believes; None: any."""
+    """The current leader epoch as the client knows it. None skips the check."""
     last_fetched_epoch: int | None = None
-    """Of the last record read, to notice that the log was cut below it."""
+    """The leader epoch of the last record that the client has read, to detect truncation."""
     size_bytes_max: int = 0
-    """0: the default."""
+    """0 selects `PARTITION_SIZE_BYTES_DEFAULT`."""
     is_committed_only: bool = False
-    """Nothing of open and aborted transactions is wanted."""
+    """Whether the isolation level is `read_committed`."""
     client: ClientLocation | None = None
     """Set if the client can read from a follower in its rack."""
 
@@ -108,34 +109,34 @@ class FetchedPartition:
     topic: str
     partition: int
     next_offset: int = 0
-    """Where to go on."""
+    """The fetch offset of the next request."""
     high_watermark: int = 0
     last_stable_offset: int = 0
     log_start_offset: int = 0
     batches: bytes = b""
     """Whole batches; the first may begin before the offset that was asked for."""
     records: Sequence[DecodedRecord] = ()
-    """Instead of batches, for who asked for records."""
+    """Set instead of `batches` if the client has requested decoded records."""
     aborted: Sequence[AbortedTransaction] = ()
-    """Their records are to be left out of the batches."""
+    """The aborted transactions whose records the client must skip in `batches`."""
     diverging_epoch: EpochEnd | None = None
-    """Where the reader's history parts from the leader's."""
+    """The last epoch that the consumer's history shares with the leader's log, and its end offset."""
     error: LogClusterError | None = None
     preferred_read_replica: int | None = None
     """The follower from which the client should read instead. There are no records then."""
     topic_id: bytes = b""
     leader_epoch: int | None = None
-    """Of the replica that was read."""
+    """The leader epoch of the replica that served the read."""
 
     @property
-    def is_sent_elsewhere(self) -> bool:
+    def is_redirected(self) -> bool:
         """Whether the client must continue at another offset or another broker."""
         return self.diverging_epoch is not None or self.preferred_read_replica is not None
 
 
 Part = TypeVar("Part")
 Write = Callable[[FetchedPartition], Awaitable[tuple[Part, int]]]
-"""Makes a partition's part of the answer, and says how many bytes it takes there."""
+"""Encodes the result of one partition, and returns it with its encoded size."""
 
 
 class FetchHandler:
@@ -162,7 +163,7 @@ class FetchHandler:
     ) -> None:
         self._buffers = buffers
         self._may_be_fenced = may_be_fenced
-        self._is_watching_contact = False
+        self._is_fencing_check_scheduled = False
         self.follower_reads = follower_reads
         self._partitions = partitions
         self._access = access
@@ -171,37 +172,37 @@ class FetchHandler:
         self._clock = clock
         self._disk = disk
         self.errors: Counter[str] = Counter()
-        """Partitions that were refused, by the error's name."""
+        """The number of partition errors, by the error's name."""
         self._waiting: dict[asyncio.Future[None], bool] = {}
-        """Who waits for records, also known to the partitions it reads; and whether `end_some_waits` is about it."""
-        self._ends = 0
-        """How often that was called."""
-        self._is_ending = False
+        """The future of each waiting fetch, which its partitions also hold, and whether the fetch is interruptible."""
+        self._interrupt_count = 0
+        """The number of calls of `interrupt_waits`."""
+        self._is_shutting_down = False
 
     def end_waits(self) -> None:
-        """The broker shuts down: who waits is answered now, and nobody waits any more."""
-        self._is_ending = True
+        """Complete all waiting fetches, and let no later one wait, because the broker is shutting down."""
+        self._is_shutting_down = True
         for woken in self._waiting:
             _wake(woken)
 
-    def end_some_waits(self) -> None:
-        """Answer those who wait now and may be sent away, soon; so few at a time that others get their turns."""
-        self._ends += 1
-        _wake_gradually([woken for woken, may_end in self._waiting.items() if may_end])
+    def interrupt_waits(self) -> None:
+        """Complete the waiting fetches that are interruptible, gradually, so that other work is not starved."""
+        self._interrupt_count += 1
+        _wake_gradually([woken for woken, is_interruptible in self._waiting.items() if is_interruptible])
 
-    def _watch_contact(self) -> None:
-        """One timer serves all waiting fetches, and runs only while there are some."""
-        if not self._is_watching_contact:
-            self._is_watching_contact = True
+    def _schedule_fencing_check(self) -> None:
+        """Check periodically whether this broker may be fenced. One timer runs for as long as any fetch waits."""
+        if not self._is_fencing_check_scheduled:
+            self._is_fencing_check_scheduled = True
             loop = asyncio.get_running_loop()
-            loop.call_at(next_tick(loop, ISOLATED_WAIT_MS / 1000), self._check_contact)
+            loop.call_at(next_tick(loop, ISOLATED_WAIT_MS / 1000), self._check_fencing)
 
-    def _check_contact(self) -> None:
-        self._is_watching_contact = False
+    def _check_fencing(self) -> None:
+        self._is_fencing_check_scheduled = False
         if self._waiting:
             if self._may_be_fenced():
                 _wake_gradually(list(self._waiting))
-            self._watch_contact()
+            self._schedule_fencing_check()
 
     async def fetch(
         self,
@@ -215,35 +216,41 @@ class FetchHandler:
         size_bytes_default: int = ANSWER_SIZE_BYTES_DEFAULT,
         as_records: bool = False,
         is_strict: bool = False,
-        may_end: bool = False,
+        is_interruptible: bool = False,
     ) -> list[Part]:
-        """Read what is committed, and wait for more if it is little. Errors are per partition.
+        """Read committed records, and wait up to `wait_ms_max` for `size_bytes_min`. Errors are per partition.
 
         Args:
-            size_bytes_min: over all partitions, worth an answer before the time is over.
-            size_bytes_max: over all partitions; 0: `size_bytes_default`.
-            size_bytes_default: the largest answer that a client accepts which names no size.
-            as_records: take the records out of their batches.
+            size_bytes_min: respond before the deadline once the partitions have this much in total.
+            size_bytes_max: the limit for all partitions together; 0 selects `size_bytes_default`.
+            size_bytes_default: the largest response that a client accepts if it specifies no size.
+            as_records: return decoded records instead of batches.
             is_strict: the client has lowered `size_bytes_default`, and asks again for a record that exceeds it.
-            may_end: `end_some_waits` is about this one, too.
+            is_interruptible: whether `interrupt_waits` ends this fetch.
 
         Returns:
-            The parts of the answer in the order of `items`, as many as there is room for.
+            The encoded partitions in the order of `items`, as many as fit in the response.
         Cancellation: atomic.
         """
-        sizes = size_bytes_min, size_bytes_max, size_bytes_default
+        new_budget = partial(
+            _ResponseBudget,
+            size_bytes_max=size_bytes_max,
+            size_bytes_default=size_bytes_default,
+            as_records=as_records,
+            is_strict=is_strict,
+        )
         wait_ms = min(wait_ms_max, DEADLINE_MS_MAX)
         is_immediate = wait_ms <= 0
         if is_immediate:
-            budget = _Budget(*sizes, as_records=as_records, is_strict=is_strict)
+            budget = new_budget(size_bytes_min)
             parts, _ = await self._read_all(caller, items, budget, write)
-            if budget.loading is None or not budget.is_untouched:
-                self._count(budget)
+            if budget.loading is None or not budget.is_empty:
+                self._count_follower_bytes(budget)
                 return parts
-            wait_ms, sizes = LOAD_WAIT_MS, (1, size_bytes_max, size_bytes_default)
+            wait_ms, size_bytes_min = LOAD_WAIT_MS, 1  # the only records are in the object store
         began_ms = self._clock.monotonic_ms()
         deadline_ms = began_ms + wait_ms
-        ends = self._ends if may_end else None
+        interrupt_count = self._interrupt_count
         refuses_idle = False
         loop = asyncio.get_running_loop()
         while True:
@@ -251,21 +258,22 @@ class FetchHandler:
             watched: list[Partition] = []
             timer: asyncio.TimerHandle | None = None
             try:
-                await self._watch(items, woken, watched)
-                budget = _Budget(*sizes, as_records=as_records, is_strict=is_strict)
-                # Such a client would take an empty response for the end of the partition.
+                await self._register_reader(items, woken, watched)
+                budget = new_budget(size_bytes_min)
+                # A client that does not wait would take an empty response for the end of the partition, so fail.
                 budget.may_load = not is_immediate or self._clock.monotonic_ms() < deadline_ms
                 budget.refuses_idle = refuses_idle
                 parts, is_complete = await self._read_all(caller, items, budget, write)
                 remaining_ms = deadline_ms - self._clock.monotonic_ms()
-                if budget.is_untouched and not (is_immediate or refuses_idle) and self._may_be_fenced():
-                    # Not at once, because some clients repeat a failed fetch without a pause.
+                if budget.is_empty and not (is_immediate or refuses_idle) and self._may_be_fenced():
+                    # Wait before failing, because some clients repeat a failed fetch without a pause.
                     remaining_ms = min(remaining_ms, began_ms + ISOLATED_WAIT_MS - self._clock.monotonic_ms())
                     if refuses_idle := remaining_ms <= 0:
                         continue
-                is_late = remaining_ms <= 0 and not (is_immediate and budget.may_load)
-                if is_complete or is_late or self._is_ending or ends not in {None, self._ends}:
-                    self._count(budget)
+                has_expired = remaining_ms <= 0 and not (is_immediate and budget.may_load)
+                is_interrupted = is_interruptible and self._interrupt_count != interrupt_count
+                if is_complete or has_expired or is_interrupted or self._is_shutting_down:
+                    self._count_follower_bytes(budget)
                     return parts
                 if budget.has_follower:
                     remaining_ms = min(remaining_ms, FOLLOWER_RECHECK_MS)
@@ -273,8 +281,8 @@ class FetchHandler:
                     budget.loading.wake_on_load(woken)
                     remaining_ms = min(remaining_ms, LOAD_RECHECK_MS)
                 timer = loop.call_later(remaining_ms / 1000, _wake, woken)
-                self._waiting[woken] = may_end
-                self._watch_contact()
+                self._waiting[woken] = is_interruptible
+                self._schedule_fencing_check()
                 await woken
             finally:
                 self._waiting.pop(woken, None)
@@ -284,17 +292,17 @@ class FetchHandler:
                     partition.replica.readers.pop(woken, None)
                     partition.replica.stable_readers.pop(woken, None)
 
-    def look(self, caller: Caller, item: FetchPartition) -> FetchedPartition:
-        """What there is to say of a partition without reading it."""
+    def describe(self, caller: Caller, item: FetchPartition) -> FetchedPartition:
+        """Return the offsets or the error of a partition, without reading records."""
         try:
             self._access.check(caller, Operation.READ_TOPIC, item.topic)
             partition = find_partition(self._partitions, item)
             self._require_role(partition, item)
-            return _described(partition, item)
+            return _empty_result(partition, item)
         except LogClusterError as error:
-            return self._refusal(item, error)
+            return self._error_result(item, error)
 
-    def _count(self, budget: _Budget) -> None:
+    def _count_follower_bytes(self, budget: _ResponseBudget) -> None:
         if budget.follower_size_bytes and self.follower_reads is not None:
             self.follower_reads.served_size_bytes += budget.follower_size_bytes
 
@@ -309,24 +317,25 @@ class FetchHandler:
                 return role
         return partition.require_leader(item.leader_epoch)
 
-    async def _watch(
+    async def _register_reader(
         self, items: Sequence[FetchPartition], woken: asyncio.Future[None], watched: list[Partition]
     ) -> None:
+        """Register `woken` with each partition, which completes it when more records become readable."""
         for index, item in enumerate(items, 1):
             if not index % PARTITIONS_PER_TURN:
                 await self._turns.next()
             try:
                 partition = find_partition(self._partitions, item)
             except LogClusterError:
-                continue  # the read will say so
+                continue  # the read reports the error
             replica = partition.replica
             (replica.stable_readers if item.is_committed_only else replica.readers)[woken] = None
             watched.append(partition)
 
     async def _read_all(
-        self, caller: Caller, items: Sequence[FetchPartition], budget: _Budget, write: Write[Part]
+        self, caller: Caller, items: Sequence[FetchPartition], budget: _ResponseBudget, write: Write[Part]
     ) -> tuple[list[Part], bool]:
-        """Read every partition within the budget; also says whether that is an answer, or worth waiting for more."""
+        """Read every partition within the budget. Also return whether to respond now, without waiting for more."""
         if not caller.is_node:
             budget.buffers, budget.user = self._buffers, caller.principal
         try:
@@ -337,52 +346,52 @@ class FetchHandler:
                 asyncio.get_running_loop().call_soon(budget.hold, -budget.held_bytes)
 
     async def _read_each(
-        self, caller: Caller, items: Sequence[FetchPartition], budget: _Budget, write: Write[Part]
+        self, caller: Caller, items: Sequence[FetchPartition], budget: _ResponseBudget, write: Write[Part]
     ) -> tuple[list[Part], bool]:
         parts: list[Part] = []
-        telling: list[Part] = []
-        """Those without which a reader would lose something."""
-        quiet_size_bytes = data_size_bytes = 0
+        essential_parts: list[Part] = []
+        """The parts with progress, an error or a redirect. The others are left out if they do not fit."""
+        idle_size_bytes = data_size_bytes = 0
         is_complete = False
         for index, item in enumerate(items, 1):
             if not index % PARTITIONS_PER_TURN:
                 await self._turns.next()
             try:
                 self._access.check(caller, Operation.READ_TOPIC, item.topic)
-                fetched, size_bytes = await self._read_within(item, budget)
+                fetched, size_bytes = await self._read_partition(item, budget)
             except NoRoomLeft:
-                budget.room = 0
+                budget.remaining_bytes = 0
             except LogClusterError as error:
                 is_expected = isinstance(error, MessageTooLarge) and budget.is_strict
-                fetched, size_bytes = self._refusal(item, error, is_counted=not is_expected), 0
+                fetched, size_bytes = self._error_result(item, error, is_counted=not is_expected), 0
                 is_complete = True
-            if budget.room <= 0:
+            if budget.remaining_bytes <= 0:
                 is_complete = True
                 break
             part, part_size_bytes = await write(fetched)
             parts.append(part)
-            is_sent_elsewhere = fetched.is_sent_elsewhere
-            if fetched.next_offset != item.fetch_offset or fetched.error or is_sent_elsewhere:
-                telling.append(part)
-                budget.take(part_size_bytes)
+            is_redirected = fetched.is_redirected
+            if fetched.next_offset != item.fetch_offset or fetched.error or is_redirected:
+                essential_parts.append(part)
+                budget.add_part(part_size_bytes)
             else:
-                quiet_size_bytes += part_size_bytes
+                idle_size_bytes += part_size_bytes
             data_size_bytes += _counted_size_bytes(item, fetched, size_bytes)
-            is_complete = is_complete or is_sent_elsewhere
-        if quiet_size_bytes > max(budget.room, 0):
-            parts = telling
+            is_complete = is_complete or is_redirected
+        if idle_size_bytes > max(budget.remaining_bytes, 0):
+            parts = essential_parts
         return parts, is_complete or data_size_bytes >= budget.size_bytes_min
 
-    async def _read_within(self, item: FetchPartition, budget: _Budget) -> tuple[FetchedPartition, int]:
-        """What there is to say of one partition, and the size of the records in it.
+    async def _read_partition(self, item: FetchPartition, budget: _ResponseBudget) -> tuple[FetchedPartition, int]:
+        """Return the result of one partition, and the size of its records.
 
         Raises:
-            NoRoomLeft: it belongs in the next answer.
-            MessageTooLarge: its first batch or record fits no answer to this client.
+            NoRoomLeft: the records do not fit, and are left for the next fetch.
+            MessageTooLarge: the first batch or record exceeds the largest response that this client accepts.
         """
         partition = find_partition(self._partitions, item)
         role = self._require_role(partition, item)
-        fetched = _described(partition, item)
+        fetched = _empty_result(partition, item)
         if isinstance(role, Following):
             return fetched, await self._read_as_follower(partition, role, item, fetched, budget)
         if item.last_fetched_epoch is not None:
@@ -405,9 +414,9 @@ class FetchHandler:
         following: Following,
         item: FetchPartition,
         fetched: FetchedPartition,
-        budget: _Budget,
+        budget: _ResponseBudget,
     ) -> int:
-        """Read like `_read_records`.
+        """Check that this follower has the consumer's position, and then read like `_read_records`.
 
         Raises:
             OffsetNotAvailable: this log does not have the position. The leader's log may have it.
@@ -436,12 +445,12 @@ class FetchHandler:
         return size_bytes
 
     async def _read_records(
-        self, partition: Partition, item: FetchPartition, fetched: FetchedPartition, budget: _Budget
+        self, partition: Partition, item: FetchPartition, fetched: FetchedPartition, budget: _ResponseBudget
     ) -> int:
-        """Add records to `fetched`, and return their size. Raises like `_read_within`."""
+        """Add records to `fetched`, and return their size. Raises like `_read_partition`."""
         role = partition.role
         replica, offset, is_committed_only = partition.replica, item.fetch_offset, item.is_committed_only
-        size_bytes_max = min(item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT, budget.room)
+        size_bytes_max = min(item.size_bytes_max or PARTITION_SIZE_BYTES_DEFAULT, budget.remaining_bytes)
         # ablation reads-below-high-watermark: replica.log.log_end_offset
         end_offset = fetched.last_stable_offset if is_committed_only else fetched.high_watermark
         if (
@@ -449,7 +458,7 @@ class FetchHandler:
             and budget.buffers is not None
             and is_behind(budget.buffers, budget.user, budget.held_bytes)
         ):
-            if not budget.is_untouched:
+            if not budget.is_empty:
                 raise NoRoomLeft
             size_bytes_max = min(size_bytes_max, SMALL_SIZE_BYTES)
         found = read_cached(
@@ -477,11 +486,11 @@ class FetchHandler:
             return 0
         if len(read.data) > SMALL_SIZE_BYTES:
             budget.hold(len(read.data))
-        if budget.is_of_records:
-            room = ResponseSpace(size_bytes_max, budget.first_size_bytes_max, budget.first_size_bytes_max)
-            if not budget.is_untouched:
-                room = room._replace(rest_size_bytes=budget.room)
-            unpacked = await self._unpacker.unpack(read.data, item.fetch_offset, room, aborted=fetched.aborted)
+        if budget.as_records:
+            space = ResponseSpace(size_bytes_max, budget.first_size_bytes_max, budget.first_size_bytes_max)
+            if not budget.is_empty:
+                space = space._replace(rest_size_bytes=budget.remaining_bytes)
+            unpacked = await self._unpacker.unpack(read.data, item.fetch_offset, space, aborted=fetched.aborted)
             fetched.aborted = ()
             fetched.records, fetched.next_offset, size_bytes = unpacked
             return size_bytes
@@ -493,31 +502,33 @@ class FetchHandler:
                 hint=f"raise the client's message size limit, and set max_bytes to at least {size_bytes}",
                 size_bytes=size_bytes,
             )
-        if size_bytes > budget.room and not budget.is_untouched:
+        if size_bytes > budget.remaining_bytes and not budget.is_empty:
             raise NoRoomLeft
         fetched.batches = read.data
         fetched.next_offset = read.next_offset
         return size_bytes
 
-    def _refusal(self, item: FetchPartition, error: LogClusterError, *, is_counted: bool = True) -> FetchedPartition:
+    def _error_result(
+        self, item: FetchPartition, error: LogClusterError, *, is_counted: bool = True
+    ) -> FetchedPartition:
         if is_counted:
             self.errors[type(error).__name__] += 1
-        refused = FetchedPartition(item.topic, item.partition, item.fetch_offset, error=error)
+        result = FetchedPartition(item.topic, item.partition, item.fetch_offset, error=error)
         if isinstance(error, OffsetOutOfRange):
-            refused.log_start_offset = self._partitions.partition(item.topic, item.partition).replica.start_offset
-        return refused
+            result.log_start_offset = self._partitions.partition(item.topic, item.partition).replica.start_offset
+        return result
 
 
-def _described(partition: Partition, item: FetchPartition) -> FetchedPartition:
-    """A partition without records."""
+def _empty_result(partition: Partition, item: FetchPartition) -> FetchedPartition:
+    """Return a result with the partition's offsets and no records."""
     return FetchedPartition(
-        item.topic,
-        item.partition,
-        item.fetch_offset,
-        partition.high_watermark,
+        topic=item.topic,
+        partition=item.partition,
+        next_offset=item.fetch_offset,
+        high_watermark=partition.high_watermark,
         # ablation last-stable-offset: partition.high_watermark
-        partition.replica.last_stable_offset,
-        partition.replica.start_offset,
+        last_stable_offset=partition.replica.last_stable_offset,
+        log_start_offset=partition.replica.start_offset,
         topic_id=partition.topic_id,
         leader_epoch=partition.leader_epoch,
     )
@@ -579,10 +590,10 @@ def _wake(future: asyncio.Future[None]) -> None:
 def _wake_gradually(futures: Sequence[asyncio.Future[None]]) -> None:
     loop = asyncio.get_running_loop()
     for index, future in enumerate(futures):
-        loop.call_later(index / ENDED_PER_S, _wake, future)
+        loop.call_later(index / WAKEUPS_PER_S, _wake, future)
 
 
-class _Budget:
+class _ResponseBudget:
     """The remaining size of a response, including its envelope.
 
     Only the first item may exceed the requested size, so that the client makes progress, and nothing may exceed the
@@ -591,18 +602,18 @@ class _Budget:
     """
 
     __slots__ = (
+        "as_records",
         "buffers",
         "first_size_bytes_max",
         "follower_size_bytes",
         "has_follower",
         "held_bytes",
-        "is_of_records",
+        "is_empty",
         "is_strict",
-        "is_untouched",
         "loading",
         "may_load",
         "refuses_idle",
-        "room",
+        "remaining_bytes",
         "size_bytes_min",
         "user",
     )
@@ -610,34 +621,36 @@ class _Budget:
     def __init__(
         self,
         size_bytes_min: int,
+        *,
         size_bytes_max: int,
         size_bytes_default: int,
-        *,
         as_records: bool,
-        is_strict: bool = False,
+        is_strict: bool,
     ) -> None:
-        self.room = min(size_bytes_max or size_bytes_default, FETCH_SIZE_BYTES_MAX)
-        self.first_size_bytes_max = max(self.room, size_bytes_default)
+        self.remaining_bytes = min(size_bytes_max or size_bytes_default, FETCH_SIZE_BYTES_MAX)
+        self.first_size_bytes_max = max(self.remaining_bytes, size_bytes_default)
         self.size_bytes_min = max(1, size_bytes_min)
-        self.is_of_records = as_records
+        self.as_records = as_records
         self.is_strict = is_strict
-        self.is_untouched = True
+        self.is_empty = True
         self.has_follower = False
         """Whether any partition was read as a follower."""
         self.follower_size_bytes = 0
         self.loading: RemoteReads | None = None
         """Set if the records of any partition are being loaded from the object store."""
         self.may_load = True
+        """Whether the fetch may still wait for the object store."""
         self.buffers: Pool | None = None
         self.user, self.held_bytes = "", 0
         self.refuses_idle = False
         """Whether partitions without new records fail, because this broker may no longer lead them."""
         if as_records:
-            self.room = min(self.room, ANSWER_SIZE_BYTES_DEFAULT)
+            self.remaining_bytes = min(self.remaining_bytes, ANSWER_SIZE_BYTES_DEFAULT)
             record_bytes_max = STRICT_RECORD_BYTES_MAX if is_strict else BATCH_SIZE_BYTES_MAX
             self.first_size_bytes_max = min(self.first_size_bytes_max, record_bytes_max)
 
     def hold(self, size_bytes: int) -> None:
+        """Charge bytes to the user's share of the buffer pool. A negative size releases them."""
         if self.buffers is not None:
             self.held_bytes += size_bytes
             self.buffers.add(self.user, size_bytes)
@@ -647,7 +660,7 @@ class _Budget:
             raise RemoteStorageUnavailable(f"the object store has not responded for {LOAD_WAIT_MS} ms")
         self.loading = remote_reads
 
-    def take(self, size_bytes: int) -> None:
-        """An answer of this size is told."""
-        self.room -= size_bytes
-        self.is_untouched = False
+    def add_part(self, size_bytes: int) -> None:
+        """Account for a partition that has been added to the response."""
+        self.remaining_bytes -= size_bytes
+        self.is_empty = False

@@ -37,12 +37,12 @@ class FetchCursor:
         return list(self._items.values())
 
     def advance(self, response: Iterable[FetchedPartition]) -> None:
-        """Move past a response, and drop the partitions on which the consumer has to act."""
+        """Advance past a response. Drop the partitions with an error or a redirect, which the consumer must handle."""
         self.has_advanced = False
         for fetched in response:
             key = fetched.topic, fetched.partition
             item = self._items[key]
-            is_dropped = fetched.error is not None or fetched.is_sent_elsewhere
+            is_dropped = fetched.error is not None or fetched.is_redirected
             if is_dropped or fetched.next_offset != item.fetch_offset:
                 self.has_advanced = True
                 del self._items[key]

@@ -28,7 +28,7 @@ WRITE = (errors.NotReady, errors.Overloaded, errors.ShuttingDown, errors.Request
 TEMPORARY = {
     (ProducerIdRequests, "take"): (errors.NotController,) * 4,
     (ProduceHandler, "take"): WRITE,
-    (FetchHandler, "_read_within"): READ,
+    (FetchHandler, "_read_partition"): READ,
     (OffsetRequests, "find"): READ,
     **{
         (GroupRequests, method): COORDINATOR
