@@ -120,8 +120,8 @@ class ControllerModel(RuleBasedStateMachine):
     def register(self, broker_id, clean, new_disk):
         before = self.controller.image.brokers.get(broker_id)
         if before is not None:
-            self.controller.sessions.dropped(broker_id, broker_epoch=before.broker_epoch, now_ms=self.now_ms)
-            self.controller.sessions.gone(broker_id, broker_epoch=before.broker_epoch)
+            self.controller.sessions.record_disconnect(broker_id, broker_epoch=before.broker_epoch, now_ms=self.now_ms)
+            self.controller.sessions.record_exit(broker_id, broker_epoch=before.broker_epoch)
         self.incarnation += 1
         lost = new_disk and before is not None and broker_id == 4
         directory = b"%d" % self.incarnation if lost or before is None else before.directory_id
@@ -321,7 +321,7 @@ class ControllerModel(RuleBasedStateMachine):
         # Until it hears of the damage, it may name a damaged leader, who then says no; that is left out here.
         for broker_id in image.brokers:
             failed = {(item.topic_id, item.partition): item.leader_epoch for item in self.failed_replicas(broker_id)}
-            self.controller.sessions.note_damaged(broker_id, failed)
+            self.controller.sessions.set_damaged(broker_id, failed)
 
     def finish_what_was_begun(self):
         """Time alone completes every change that took several entries, whichever controller began it."""

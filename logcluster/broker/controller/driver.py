@@ -584,7 +584,7 @@ class ControllerDriver:
             return
         del active.feeds[feed.broker_id]
         log.info("broker_session_lost", broker_id=feed.broker_id, broker_epoch=feed.broker_epoch)
-        active.controller.sessions.dropped(
+        active.controller.sessions.record_disconnect(
             feed.broker_id, broker_epoch=feed.broker_epoch, now_ms=self._clock.monotonic_ms()
         )
         broker = active.controller.image.brokers.get(feed.broker_id)
@@ -607,7 +607,7 @@ class ControllerDriver:
         if self._active is not active or not is_gone or broker.broker_id in active.feeds:
             return
         probe("controller.probe.found_dead")
-        active.controller.sessions.gone(broker.broker_id, broker_epoch=broker.broker_epoch)
+        active.controller.sessions.record_exit(broker.broker_id, broker_epoch=broker.broker_epoch)
         self._run_due(active)
 
     async def _tick(self) -> None:

@@ -37,10 +37,10 @@ from logcluster.model.probes import probe
 def alter_partitions(
     request: AlterPartitions, state: ControllerState, *, changes_max: int, trust_synced_logs: bool
 ) -> Result:
-    """Check every proposal and say what each would change; a repeated partition is refused.
+    """Validate each proposal, and return its records and result. A partition that is listed twice is rejected.
 
     Args:
-        changes_max: of the proposals, so many are decided now.
+        changes_max: how many proposals to decide in this entry. `Result.more` has the rest.
 
     Raises:
         StaleBrokerEpoch: the sender is not the registered process.
@@ -58,8 +58,8 @@ def alter_partitions(
                 raise InvalidRequest("duplicate partition in the request")
             seen.add(key)
             if before is None:
-                raise _unknown(state, item)
-            _check(item, before, request, state)
+                raise _unknown_partition_error(state, item)
+            _validate_proposal(item, before, request, state)
             rules = PartitionRules.of(state.config_of(item.topic_id), trust_synced_logs=trust_synced_logs)
             record = change_partition(
                 before,
@@ -70,13 +70,13 @@ def alter_partitions(
                 reason=f"requested by leader {request.broker_id}",
             )
         except LogClusterError as error:
-            results.append(_result(item, before, error))
+            results.append(_partition_result(item, before, error))
             continue
         if record is None:
             probe("controller.alter.confirmed")
             record = unchanged(before, f"confirmed for leader {request.broker_id}")
         records.append(record)
-        results.append(_result(item, record, None))
+        results.append(_partition_result(item, record, None))
     done = (*request.done, *results)
     rest = request.partitions[changes_max:]
     more = replace(request, partitions=rest, done=done) if rest else None
@@ -87,7 +87,7 @@ def check_broker_epoch(state: ControllerState, broker_id: int, broker_epoch: int
     """Return the registration that a broker's request belongs to.
 
     Raises:
-        StaleBrokerEpoch: it is not the current one, or there is none.
+        StaleBrokerEpoch: the broker is not registered, or is registered with another epoch.
     """
     broker = state.broker(broker_id)
     if broker is None or broker.broker_epoch != broker_epoch:
@@ -101,13 +101,13 @@ def check_broker_epoch(state: ControllerState, broker_id: int, broker_epoch: int
     return broker
 
 
-def _unknown(state: ControllerState, item: AlterPartition) -> LogClusterError:
+def _unknown_partition_error(state: ControllerState, item: AlterPartition) -> LogClusterError:
     if item.topic_id not in state.image.topics:
         return UnknownTopicId(topic_id=item.topic_id.hex())
     return UnknownTopicOrPartition(topic_id=item.topic_id.hex(), partition=item.partition)
 
 
-def _check(
+def _validate_proposal(
     item: AlterPartition, before: PartitionRegistration, request: AlterPartitions, state: ControllerState
 ) -> None:
     leader_epoch, partition_epoch = before.leader_epoch, before.partition_epoch
@@ -131,18 +131,18 @@ def _check(
     if item.partition_epoch < partition_epoch:
         probe("controller.alter.stale_partition_epoch")
         raise InvalidUpdateVersion(leader_epoch=leader_epoch, partition_epoch=partition_epoch)
-    _check_set(item, before)
+    _validate_isr(item, before)
     if frozenset(member.broker_id for member in item.new_in_sync_replicas) != frozenset(before.in_sync_replicas):
         _check_eligible(item, state)
 
 
-def _check_set(item: AlterPartition, before: PartitionRegistration) -> None:
+def _validate_isr(item: AlterPartition, before: PartitionRegistration) -> None:
     members = [member.broker_id for member in item.new_in_sync_replicas]
     if len(frozenset(members)) != len(members):
         raise InvalidRequest("the proposed ISR contains a duplicate replica", members=members)
-    strangers = [member for member in members if member not in before.replicas]
-    if strangers:
-        raise InvalidRequest("the proposed ISR must contain only assigned replicas", strangers=strangers)
+    unassigned = [member for member in members if member not in before.replicas]
+    if unassigned:
+        raise InvalidRequest("the proposed ISR must contain only assigned replicas", strangers=unassigned)
     # ablation stale-leader-fencing: False
     if before.leader_id not in members:
         raise InvalidRequest("the proposed ISR must contain the leader", leader_id=before.leader_id)
@@ -172,7 +172,7 @@ def _check_eligible(item: AlterPartition, state: ControllerState) -> None:
         raise IneligibleReplica(reasons, broker_ids=sorted(ineligible))
 
 
-def _result(
+def _partition_result(
     item: AlterPartition,
     known: PartitionRegistration | PartitionChangeRecord | None,
     error: LogClusterError | None,

@@ -22,11 +22,11 @@ from typing import Final
 from logcluster.core.controller.decision_cache import DecisionCache
 from logcluster.core.controller.hand_over import hand_over
 from logcluster.core.controller.partitions import (
-    NO_WISH,
-    CopyState,
+    DEFAULT_ELECTION,
+    ElectionOptions,
     LiveBrokers,
+    LogState,
     PartitionRules,
-    Wish,
     change_partition,
     without,
 )
@@ -40,14 +40,14 @@ from logcluster.model.probes import probe
 from logcluster.model.replica_reports import ReplicaReport
 
 CHANGES_PER_ENTRY_MAX: Final = 200
-"""Partitions that one entry changes: about 7 ms of work on the active controller, less on others."""
-LOOKS_PER_CHANGE: Final = 10
-"""Looking at a partition that stays as it is costs a tenth of changing one."""
+"""The partitions that one entry may change: about 7 ms of work on the active controller, and less on the others."""
+CHECKS_PER_CHANGE: Final = 10
+"""Checking a partition that does not change costs a tenth of changing one."""
 STALL_MS_MAX: Final = 1_000
-"""A bulk change that took no step for so long is taken up again."""
+"""A bulk change that has made no progress for this long is resumed."""
 
 ANY_BROKER: Final = -1
-"""A change that is for no broker in particular."""
+"""The broker ID of a bulk change that concerns no particular broker."""
 
 Change = Callable[[PartitionRegistration], PartitionChangeRecord | None]
 
@@ -56,12 +56,12 @@ class BulkChange:
     """One bulk change in progress.
 
     Attributes:
-        is_over: every partition has been examined.
+        is_complete: every partition has been examined.
         owner: the process of a broker that is registering again; its registration continues the change.
-        is_moving: the change took a step recently.
+        has_progressed: the change took a step recently.
     """
 
-    __slots__ = ("_begin_step", "_keys", "is_moving", "is_over", "owner")
+    __slots__ = ("_begin_step", "_keys", "has_progressed", "is_complete", "owner")
 
     def __init__(
         self, keys: Iterable[PartitionKey | None], begin_step: Callable[[], Change], *, owner: bytes | None = None
@@ -69,25 +69,25 @@ class BulkChange:
         self._keys = iter(keys)
         self._begin_step = begin_step
         self.owner = owner
-        self.is_over = False
-        self.is_moving = True
+        self.is_complete = False
+        self.has_progressed = True
 
     def take_step(self, state: ControllerState, *, changes_max: int) -> list[MetadataRecord]:
-        """Decide the changes of the next entry."""
-        self.is_moving = True
+        """Return the records of the next entry."""
+        self.has_progressed = True
         change = self._begin_step()
         records: dict[PartitionKey, MetadataRecord] = {}
-        looks_left = changes_max * LOOKS_PER_CHANGE
+        checks_left = changes_max * CHECKS_PER_CHANGE
         for key in self._keys:
             partition = None if key is None or key in records else state.image.partition(*key)
             record = None if partition is None else change(partition)
             if key is not None and record is not None:
                 records[key] = record
-            looks_left -= 1
-            if len(records) == changes_max or looks_left == 0:
+            checks_left -= 1
+            if len(records) == changes_max or checks_left == 0:
                 probe("controller.sweep.goes_on")
                 return list(records.values())
-        self.is_over = True
+        self.is_complete = True
         return list(records.values())
 
 
@@ -112,14 +112,14 @@ class BulkChanges:
         self._changes_max = changes_max
         self._trust_synced_logs = trust_synced_logs
         self._bulk_changes: dict[tuple[BulkChangePurpose, int], BulkChange] = {}
-        self._next_look_ms = now_ms + STALL_MS_MAX
+        self._next_stall_check_ms = now_ms + STALL_MS_MAX
         self._next_hand_over_ms = now_ms
-        self._has_looked_for_vacancies = False
+        self._has_checked_leaderless = False
 
     def live(
         self, *, activated: int | None = None, deactivated: int | None = None, drained: int | None = None
     ) -> LiveBrokers:
-        """Who can lead, once the named broker is in its new state."""
+        """The brokers that can lead after the named broker has changed its state."""
         return LiveBrokers.of(
             self._state.image.brokers,
             self._sessions,
@@ -129,31 +129,31 @@ class BulkChanges:
         )
 
     def rules(self, topic_id: TopicId) -> PartitionRules:
-        """What a topic's settings say about elections."""
+        """The settings of a topic that affect elections."""
         return PartitionRules.of(self._state.config_of(topic_id), trust_synced_logs=self._trust_synced_logs)
 
     # Steps.
 
     def more(self, purpose: BulkChangePurpose, broker_id: int) -> ContinueSweep | None:
-        """The request that goes on with a change; None when it is complete, or its owner goes on with it."""
+        """The request for the next step; None if the change is complete, or its owner continues it."""
         bulk_change = self._bulk_changes.get((purpose, broker_id))
         if bulk_change is None or bulk_change.owner is not None:
             return None
         return ContinueSweep(purpose=purpose, broker_id=broker_id)
 
     def get(self, purpose: BulkChangePurpose, broker_id: int) -> BulkChange | None:
-        """The change under way, if there is one."""
+        """The change in progress, if there is one."""
         return self._bulk_changes.get((purpose, broker_id))
 
     def drop(self, purpose: BulkChangePurpose, broker_id: int) -> None:
-        """Leave a change as far as it is: it has lost its reason."""
+        """Abandon the remaining steps of a change that is no longer needed."""
         self._bulk_changes.pop((purpose, broker_id), None)
 
     def take_step(self, purpose: BulkChangePurpose, broker_id: int) -> list[MetadataRecord]:
-        """Go on with a change that is under way."""
+        """Return the next records of a change in progress."""
         bulk_change = self._bulk_changes[purpose, broker_id]
         records = bulk_change.take_step(self._state, changes_max=self._changes_max)
-        if bulk_change.is_over:
+        if bulk_change.is_complete:
             del self._bulk_changes[purpose, broker_id]
         return records
 
@@ -162,51 +162,51 @@ class BulkChanges:
         return self.take_step(purpose, broker_id)
 
     def due(self, now_ms: int) -> list[ContinueSweep]:
-        """What an earlier controller left unfinished, and what stands still here."""
+        """Return requests for the changes that an earlier controller left unfinished, and for stalled ones."""
         found = [
             ContinueSweep(purpose=BulkChangePurpose.LEAVE, broker_id=broker_id)
             for broker_id, broker in self._state.image.brokers.items()
             if not broker.is_active
             and self._state.in_sync_count(broker_id)
             and (BulkChangePurpose.LEAVE, broker_id) not in self._bulk_changes
-            and self._sessions.is_known(broker_id, now_ms=now_ms)
+            and self._sessions.has_known_state(broker_id, now_ms=now_ms)
         ]
         found += self._hand_overs_due(now_ms)
-        if now_ms < self._next_look_ms:
+        if now_ms < self._next_stall_check_ms:
             return found
-        self._next_look_ms = now_ms + STALL_MS_MAX
-        if not self._has_looked_for_vacancies and self._state.leaderless_count:
-            found.append(ContinueSweep(purpose=BulkChangePurpose.FILL_VACANCIES, broker_id=ANY_BROKER))
-        self._has_looked_for_vacancies = True
+        self._next_stall_check_ms = now_ms + STALL_MS_MAX
+        if not self._has_checked_leaderless and self._state.leaderless_count:
+            found.append(ContinueSweep(purpose=BulkChangePurpose.ELECT_LEADERLESS, broker_id=ANY_BROKER))
+        self._has_checked_leaderless = True
         for (purpose, broker_id), bulk_change in list(self._bulk_changes.items()):
-            if bulk_change.is_moving:
-                bulk_change.is_moving = False
+            if bulk_change.has_progressed:
+                bulk_change.has_progressed = False
             elif bulk_change.owner is None:
                 found.append(ContinueSweep(purpose=purpose, broker_id=broker_id))
             else:
-                # Its process asks again, if it is still there.
+                # If the registering process is still alive, it repeats its request.
                 self.drop(purpose, broker_id)
         return found
 
-    # What they are for.
+    # The kinds of bulk change.
 
     def leave(
-        self, broker_id: int, *, copy: CopyState, reason: str, owner: bytes | None = None
+        self, broker_id: int, *, log_state: LogState, reason: str, owner: bytes | None = None
     ) -> list[MetadataRecord]:
-        """Take a broker out of the in-sync replicas of all it hosts, and elect leaders in its place."""
+        """Remove a broker from the ISR of every partition that it hosts, and replace it as leader."""
 
         def begin_step() -> Change:
             live = self.live(deactivated=broker_id)
-            rules = cache(self.rules)  # for this step; others may change the settings before the next
+            rules = cache(self.rules)  # only for this step, because the settings may change before the next
 
             def change(partition: PartitionRegistration) -> PartitionChangeRecord | None:
-                return self._without(broker_id, partition, live, rules, copy=copy, reason=reason)
+                return self._remove_replica(broker_id, partition, live, rules, log_state=log_state, reason=reason)
 
             cached = DecisionCache(change).change
 
             def decide(partition: PartitionRegistration) -> PartitionChangeRecord | None:
                 key = (partition.topic_id, partition.partition)
-                return change(partition) if key in live.damaged or live.logs.concerns(key) else cached(partition)
+                return change(partition) if key in live.damaged or live.logs.has_reports(key) else cached(partition)
 
             return decide
 
@@ -214,7 +214,7 @@ class BulkChanges:
         return self._begin(BulkChangePurpose.LEAVE, broker_id, bulk_change)
 
     def _led_first(self, broker_id: int) -> Iterator[PartitionKey | None]:
-        """All that a broker hosts; where that takes several entries, what waits for a leader comes first."""
+        """The broker's partitions. If they take several entries, those that it leads come first."""
         if self._state.hosted_count(broker_id) > self._changes_max:
             yield from self._led_by(broker_id)
         yield from self._state.hosted_keys(broker_id)
@@ -224,14 +224,14 @@ class BulkChanges:
             partition = self._state.image.partition(*key)
             yield key if partition is not None and partition.leader_id == broker_id else None
 
-    def _without(
+    def _remove_replica(
         self,
         broker_id: int,
         partition: PartitionRegistration,
         live: LiveBrokers,
         rules: Callable[[TopicId], PartitionRules],
         *,
-        copy: CopyState,
+        log_state: LogState,
         reason: str,
     ) -> PartitionChangeRecord | None:
         if not (
@@ -240,33 +240,33 @@ class BulkChanges:
             or broker_id in partition.last_known_leaders
         ):
             return None
-        is_damaged = copy is CopyState.CLEAN and self._sessions.is_damaged(broker_id, partition)
+        is_damaged = log_state is LogState.CLEAN and self._sessions.is_damaged(broker_id, partition)
         return change_partition(
             partition,
             in_sync=without(partition.in_sync_replicas, broker_id),
             live=live,
             rules=rules(partition.topic_id),
             leaving=broker_id,
-            leaving_copy=CopyState.DAMAGED if is_damaged else copy,
+            leaving_log=LogState.DAMAGED if is_damaged else log_state,
             reason=reason,
         )
 
-    def fill_vacancies(self, broker_id: int, *, is_activated: bool, reason: str) -> list[MetadataRecord]:
-        """Elect leaders where there is none and the broker has a replica that is not damaged.
+    def elect_leaderless(self, broker_id: int, *, is_activated: bool, reason: str) -> list[MetadataRecord]:
+        """Elect leaders for the leaderless partitions of which the broker has an undamaged replica.
 
         Args:
-            is_activated: the entry with the first step makes the broker an active one.
+            is_activated: the entry of the first step also makes the broker active.
         """
         activated = broker_id if is_activated else None
 
         def begin_step() -> Change:
             nonlocal activated
             live = self.live(activated=activated)
-            activated = None  # From the second step on the state says so, if it is still true.
-            return lambda partition: self._fill(partition, live, broker_id, reason)
+            activated = None  # later steps read from the state whether it is still active
+            return lambda partition: self._elect_if_leaderless(partition, live, broker_id, reason)
 
         bulk_change = BulkChange(self._state.leaderless_keys(), begin_step)
-        return self._begin(BulkChangePurpose.FILL_VACANCIES, broker_id, bulk_change)
+        return self._begin(BulkChangePurpose.ELECT_LEADERLESS, broker_id, bulk_change)
 
     def act_on_reports(
         self, broker_id: int, reports: Sequence[tuple[PartitionRegistration, ReplicaReport]]
@@ -279,10 +279,10 @@ class BulkChanges:
         records: list[MetadataRecord] = []
         for partition, report in reports:
             if len(records) == self._changes_max:
-                break  # The reports come again.
+                break  # the next heartbeat repeats the reports
             record = None
             if partition.leader_id is None:
-                record = self._elect(partition, live, NO_WISH, f"broker {broker_id} has reported its logs")
+                record = self._elect(partition, live, DEFAULT_ELECTION, f"broker {broker_id} has reported its logs")
             # ablation refusal-deposes-leader: False
             elif report.refuses and broker_id in live.active and _can_take_over(partition, broker_id, report):
                 probe("controller.election.leader_disputed")
@@ -293,16 +293,16 @@ class BulkChanges:
                 records.append(record)
         return records
 
-    def _fill_all_vacancies(self) -> list[MetadataRecord]:
+    def _elect_all_leaderless(self) -> list[MetadataRecord]:
         def begin_step() -> Change:
             live = self.live()
-            return lambda partition: self._fill(partition, live, None, "a leader can be elected")
+            return lambda partition: self._elect_if_leaderless(partition, live, None, "a leader can be elected")
 
         return self._begin(
-            BulkChangePurpose.FILL_VACANCIES, ANY_BROKER, BulkChange(self._state.leaderless_keys(), begin_step)
+            BulkChangePurpose.ELECT_LEADERLESS, ANY_BROKER, BulkChange(self._state.leaderless_keys(), begin_step)
         )
 
-    def _fill(
+    def _elect_if_leaderless(
         self, partition: PartitionRegistration, live: LiveBrokers, broker_id: int | None, reason: str
     ) -> PartitionChangeRecord | None:
         if partition.leader_id is not None:
@@ -310,23 +310,23 @@ class BulkChanges:
         damaged = self._sessions.damaged.get((partition.topic_id, partition.partition), {})
         if broker_id is not None and (broker_id not in partition.replicas or broker_id in damaged):
             return None
-        record = self._elect(partition, live, NO_WISH, reason)
+        record = self._elect(partition, live, DEFAULT_ELECTION, reason)
         if record is not None:
             probe("controller.vacancy.filled")
         return record
 
     def drain(self, broker_id: int) -> list[MetadataRecord]:
-        """Let others lead what a broker leads, where another replica is in sync."""
+        """Move the broker's leaderships to other replicas that are in sync."""
 
         def begin_step() -> Change:
             live = self.live(drained=broker_id)
-            wish = Wish(avoid=broker_id)
-            return lambda partition: self._elect(partition, live, wish, f"broker {broker_id} is draining")
+            options = ElectionOptions(avoid=broker_id)
+            return lambda partition: self._elect(partition, live, options, f"broker {broker_id} is draining")
 
         return self._begin(BulkChangePurpose.DRAIN, broker_id, BulkChange(self._led_by(broker_id), begin_step))
 
     def hand_over(self, broker_id: int) -> list[MetadataRecord]:
-        """A broker is impaired, or its disk has become full or free: move work to where it can be done."""
+        """Move work to healthy brokers, after a broker has become impaired or its disk has become full or free."""
 
         def begin_step() -> Change:
             live, rules = self.live(), cache(self.rules)
@@ -335,7 +335,7 @@ class BulkChanges:
         return self._begin(BulkChangePurpose.HAND_OVER, broker_id, BulkChange(self._led_first(broker_id), begin_step))
 
     def _hand_overs_due(self, now_ms: int) -> list[ContinueSweep]:
-        """Look again and again, because new partitions and followers that catch up make more replicas replaceable."""
+        """Repeat hand-overs, because new partitions and followers that catch up make more replicas replaceable."""
         if now_ms < self._next_hand_over_ms:
             return []
         found = [
@@ -351,21 +351,21 @@ class BulkChanges:
         return found
 
     def _elect(
-        self, partition: PartitionRegistration, live: LiveBrokers, wish: Wish, reason: str
+        self, partition: PartitionRegistration, live: LiveBrokers, options: ElectionOptions, reason: str
     ) -> PartitionChangeRecord | None:
         rules = self.rules(partition.topic_id)
         return change_partition(
-            partition, in_sync=partition.in_sync_replicas, live=live, rules=rules, wish=wish, reason=reason
+            partition, in_sync=partition.in_sync_replicas, live=live, rules=rules, options=options, reason=reason
         )
 
-    def go_on(self, request: ContinueSweep) -> list[MetadataRecord]:
-        """Take the next step of a change, or begin one that an earlier controller left unfinished."""
+    def resume(self, request: ContinueSweep) -> list[MetadataRecord]:
+        """Take the next step of a change, or restart one that an earlier controller left unfinished."""
         purpose, broker_id = request.purpose, request.broker_id
         bulk_change = self.get(purpose, broker_id)
         if bulk_change is not None:
             return self.take_step(purpose, broker_id) if bulk_change.owner is None else []
-        if purpose is BulkChangePurpose.FILL_VACANCIES and broker_id == ANY_BROKER:
-            return self._fill_all_vacancies()
+        if purpose is BulkChangePurpose.ELECT_LEADERLESS and broker_id == ANY_BROKER:
+            return self._elect_all_leaderless()
         broker = self._state.broker(broker_id)
         if purpose is BulkChangePurpose.HAND_OVER and broker is not None and broker.impairment:
             return self.hand_over(broker_id)
@@ -373,8 +373,8 @@ class BulkChanges:
             return []
         probe("controller.sweep.inherited")
         session = self._sessions.get(broker_id)
-        copy = CopyState.UNCLEAN_STOP if session is not None and session.is_failed else CopyState.CLEAN
-        return self.leave(broker_id, copy=copy, reason=f"broker {broker_id} is not active")
+        log_state = LogState.UNCLEAN_STOP if session is not None and session.has_failed_directory else LogState.CLEAN
+        return self.leave(broker_id, log_state=log_state, reason=f"broker {broker_id} is not active")
 
 
 def _can_take_over(partition: PartitionRegistration, broker_id: int, report: ReplicaReport) -> bool:

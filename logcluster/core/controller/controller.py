@@ -175,18 +175,18 @@ class Controller:
         return self.state.image
 
     def reconfigure(self, config: ControllerConfig, *, now_ms: int) -> None:
-        """Use new values of the settings that are dynamic."""
+        """Apply new values of the dynamic settings."""
         self._config = config
         self._leaders.set_interval(config.leader_rebalance_interval_ms, now_ms=now_ms)
 
     def handle(self, request: Request, *, now_ms: int, index: int) -> Result:
-        """Decide what a request changes and what is answered; changes nothing but sessions.
+        """Return the records and the response for a request. The metadata does not change until `replay`.
 
         Args:
             index: the index that the entry with the records will have in the metadata log.
 
         Raises:
-            LogClusterError: the request as a whole is refused; definite.
+            LogClusterError: the whole request is rejected, and has no effect.
         """
         match request:
             case Heartbeat():
@@ -205,7 +205,7 @@ class Controller:
                 check_gateway_registration(self.state, request)
                 return self._brokers.register(request, now_ms=now_ms, index=index)
             case FenceBroker() | ImpairBroker() | ContinueSweep():
-                return self._handle_own(request, now_ms=now_ms, index=index)
+                return self._handle_internal(request, now_ms=now_ms, index=index)
             case CommitRemoteLog():
                 return commit_remote_log(request, self.state)
             case AllocateProducerIds():
@@ -217,7 +217,9 @@ class Controller:
             case _:
                 return self._handle_admin(request, now_ms=now_ms, index=index)
 
-    def _handle_own(self, request: FenceBroker | ImpairBroker | ContinueSweep, *, now_ms: int, index: int) -> Result:
+    def _handle_internal(
+        self, request: FenceBroker | ImpairBroker | ContinueSweep, *, now_ms: int, index: int
+    ) -> Result:
         match request:
             case FenceBroker():
                 return self._brokers.fence(request, index=index)
@@ -237,7 +239,7 @@ class Controller:
             case AlterTopicConfig():
                 return self._topics.alter_config(request)
             case AlterGroupConfig() | AlterSettings():
-                return self._alter_stored(request, index=index)
+                return self._alter_settings(request, index=index)
             case ElectLeaders():
                 return self._leaders.elect(request)
             case RebalanceLeaders():
@@ -251,28 +253,28 @@ class Controller:
             case _:
                 return self._rights.handle(request, now_ms=now_ms, index=index)
 
-    def _alter_stored(self, request: AlterGroupConfig | AlterSettings, *, index: int) -> Result:
+    def _alter_settings(self, request: AlterGroupConfig | AlterSettings, *, index: int) -> Result:
         """Change the settings of nodes or of a group."""
         if isinstance(request, AlterSettings):
             return alter_settings(request, self.state.image, self._topics.partition_changes, index=index)
         return alter_group_config(request, self.state.image, self._topics.partition_changes)
 
     def preparing(self, request: CreateTopics) -> Steps[PreparedTopics]:
-        """Decide a request as `handle` does, in pieces; `add_topics` makes it happen."""
+        """Decide a request like `handle`, but in steps. `add_topics` applies the result."""
         return prepare(request, self._topics, self.state)
 
     def add_topics(self, prepared: PreparedTopics, *, index: int, term: int) -> MetadataDelta:
-        """As `replay` of the records of what was prepared.
+        """Apply prepared topics, as `replay` of their records would.
 
         Raises:
-            InvariantViolation: it is not current any more.
+            InvariantViolation: the state has changed in a way that invalidates them.
         """
         invariant(prepared.is_current(self.state), "prepared topics are still current", names=prepared.result.response)
         self.state.add_topics(prepared.created, index=index, term=term)
         return prepared.delta
 
     def replay(self, records: Iterable[MetadataRecord], *, index: int, term: int) -> MetadataDelta:
-        """Apply the records of entry `index`; the only way the state changes.
+        """Apply the records of entry `index` of the metadata log.
 
         Raises:
             InvariantViolation: the records contradict the state.
@@ -282,14 +284,14 @@ class Controller:
     def due(
         self, now_ms: int, *, allowance_ms: int = 0, is_running: Callable[[int], bool] = lambda _: False
     ) -> list[Request]:
-        """What the passing of time asks for: fencing of lapsed brokers, moves of leaderships. Handle each in turn.
+        """Return the requests that timers trigger: fencing, bulk changes, rebalancing and completed moves, in order.
 
         Args:
             allowance_ms: extends the sessions, because this node has been stalled itself.
             is_running: whether a broker responds to the probes of some node.
         """
-        lapsed = self._brokers.lapsed(now_ms=now_ms - allowance_ms, is_running=is_running)
-        requests: list[Request] = [*lapsed, *self._bulk_changes.due(now_ms)]
+        expired = self._brokers.expired(now_ms=now_ms - allowance_ms, is_running=is_running)
+        requests: list[Request] = [*expired, *self._bulk_changes.due(now_ms)]
         rebalance = self._leaders.due(now_ms)
         if rebalance is not None:
             requests.append(rebalance)
@@ -304,16 +306,16 @@ class Controller:
         return None if request is None or self._brokers.is_half_silent(now_ms) else request
 
     def upgrade_due(self, voters: VoterLevels) -> UpgradeCluster | None:
-        """The request that raises the feature level, once every node knows a newer one; None if that is left to people.
+        """The request that raises the feature level once every node supports a higher one, if that is automatic.
 
         Args:
-            voters: every voter in force.
+            voters: the highest level that each current voter supports.
         """
         is_due = self._config.auto_upgrade and self._upgrades.is_due(voters)
         return UpgradeCluster(voters=voters) if is_due else None
 
     def may_shut_down(self, broker_id: int) -> bool:
-        """Do all active brokers know the leaders that replace this one's?"""
+        """Whether all active brokers know the leaders that replace this broker."""
         return self._brokers.may_shut_down(broker_id)
 
     def _allocate_producer_ids(self, request: AllocateProducerIds) -> Result:
@@ -335,10 +337,10 @@ class Controller:
         return Result(records=(record,), response=response)
 
     def check(self) -> None:
-        """Check everything that must hold; linear in the number of partitions.
+        """Check all invariants, in time that is linear in the number of partitions.
 
         Raises:
-            InvariantViolation: something does not.
+            InvariantViolation: one does not hold.
         """
         self.state.check(may_be_leaving=self._config.changes_per_entry_max < CHANGES_PER_ENTRY_MAX)
 

@@ -1,10 +1,16 @@
-"""What a running broker gives up because of a fault. It keeps whatever no other replica can take. Pure."""
+"""Removes a running but faulty broker as leader and from ISRs, where other replicas can do without it. Pure."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, Wish, change_partition, without
+from logcluster.core.controller.partitions import (
+    ElectionOptions,
+    LiveBrokers,
+    PartitionRules,
+    change_partition,
+    without,
+)
 from logcluster.core.metadata.records import PartitionChangeRecord
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.probes import probe
@@ -20,19 +26,22 @@ def hand_over(
             return record
     if leader_id not in live.full:
         return None
-    able = live.active - live.draining - live.full - live.impaired
-    successor = next((member for member in partition.replicas if member in in_sync and member in able), None)
+    healthy = live.active - live.draining - live.full - live.impaired
+    successor = next((member for member in partition.replicas if member in in_sync and member in healthy), None)
     if successor is None:
         return None
     probe("controller.leadership.moved_off_full_disk")
-    wish, reason = Wish(preferred=successor), f"the disk of broker {leader_id} is full"
-    return change_partition(partition, in_sync=in_sync, live=live, rules=rules, wish=wish, reason=reason)
+    options, reason = ElectionOptions(preferred=successor), f"the disk of broker {leader_id} is full"
+    return change_partition(partition, in_sync=in_sync, live=live, rules=rules, options=options, reason=reason)
 
 
 def _without_impaired(
     partition: PartitionRegistration, broker_id: int, live: LiveBrokers, rules: PartitionRules
 ) -> PartitionChangeRecord | None:
-    """It stays in sync where writes need it. If it has evicted its followers, an eligible one takes over."""
+    """Remove an impaired replica from the ISR, unless that would leave fewer than the minimum.
+
+    If it leads and has removed its followers from the ISR, a member of the ELR takes over.
+    """
     is_needed = len(partition.in_sync_replicas) == rules.effective_min_in_sync(partition)
     record = change_partition(
         partition,

@@ -14,7 +14,13 @@ from dataclasses import replace
 from itertools import chain, islice
 from typing import Final
 
-from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, Wish, change_partition, unchanged
+from logcluster.core.controller.partitions import (
+    ElectionOptions,
+    LiveBrokers,
+    PartitionRules,
+    change_partition,
+    unchanged,
+)
 from logcluster.core.controller.requests import ElectLeaders, ElectResult, RebalanceLeaders, Result
 from logcluster.core.controller.sessions import BrokerSessions
 from logcluster.core.controller.state import ControllerState, PartitionKey
@@ -31,8 +37,8 @@ from logcluster.model.probes import probe
 
 MOVES_AT_ONCE_MAX: Final = 200
 MOVES_PAUSE_MS: Final = 500
-LOOKS_PER_TURN_MAX: Final = 2_000
-"""Partitions that one turn of the event loop looks at; a scan of more takes several."""
+SCANNED_PER_TURN_MAX: Final = 2_000
+"""The partitions that a scan checks in one turn of the event loop."""
 
 
 class Leaders:
@@ -52,10 +58,10 @@ class Leaders:
         self._sessions = sessions
         self._scan_interval_ms = None if interval_ms is None else max(1, interval_ms // 2)
         self._next_scan_ms = now_ms + (self._scan_interval_ms or 0)
-        self._ripe: dict[PartitionKey, None] = {}
+        self._previously_movable: dict[PartitionKey, None] = {}
         self._movable: dict[PartitionKey, None] = {}
         self._ready: dict[PartitionKey, None] = {}
-        """To be moved, some at a time."""
+        """Found movable in two consecutive scans. They are moved in batches."""
         self._next_moves_ms = now_ms
         self._scan: Iterator[PartitionKey] | None = None
         self._changes_max = changes_max
@@ -67,37 +73,37 @@ class Leaders:
         self._next_scan_ms = min(self._next_scan_ms, now_ms + (self._scan_interval_ms or 0))
 
     def due(self, now_ms: int) -> RebalanceLeaders | None:
-        """Which partitions should be moved now, if it is time to look or to move, and there are any."""
+        """Continue the periodic scan, and return the next batch of leaderships to move, if one is due."""
         if self._scan_interval_ms is None:
             return None
         if self._scan is not None or now_ms >= self._next_scan_ms:
-            self._go_on_scanning(now_ms, self._scan_interval_ms)
+            self._continue_scan(now_ms, self._scan_interval_ms)
         if not self._ready or now_ms < self._next_moves_ms:
             return None
         self._next_moves_ms = now_ms + MOVES_PAUSE_MS
-        some = tuple(islice(self._ready, MOVES_AT_ONCE_MAX))
-        for key in some:
+        batch = tuple(islice(self._ready, MOVES_AT_ONCE_MAX))
+        for key in batch:
             del self._ready[key]
-        return RebalanceLeaders(partitions=some)
+        return RebalanceLeaders(partitions=batch)
 
-    def _go_on_scanning(self, now_ms: int, interval_ms: int) -> None:
-        """Look at the next few partitions; after the last one, those that were found twice are ready."""
+    def _continue_scan(self, now_ms: int, interval_ms: int) -> None:
+        """Scan the next partitions. When the scan ends, those that the previous one also found are ready to move."""
         live = LiveBrokers.of(self._state.image.brokers, self._sessions)
         if self._scan is None:
             self._next_scan_ms = now_ms + interval_ms
             brokers = sorted(live.draining | live.full)
             self._scan = chain(self._state.misplaced_keys(), *map(self._state.hosted_keys, brokers))
             self._movable = {}
-        if self._look_further(self._scan, live):
+        if self._collect_movable(self._scan, live):
             movable, self._scan = self._movable, None
-            self._ready.update({key: None for key in movable if key in self._ripe})
-            self._ripe = {key: None for key in movable if key not in self._ready}
+            self._ready.update({key: None for key in movable if key in self._previously_movable})
+            self._previously_movable = {key: None for key in movable if key not in self._ready}
 
-    def _look_further(self, scan: Iterator[PartitionKey], live: LiveBrokers) -> bool:
-        """Look at the next few partitions for such as should be led by another; say whether these were the last."""
-        looked_at = 0
-        for key in islice(scan, LOOKS_PER_TURN_MAX):
-            looked_at += 1
+    def _collect_movable(self, scan: Iterator[PartitionKey], live: LiveBrokers) -> bool:
+        """Collect the next partitions that should have another leader. Return whether the scan is complete."""
+        scanned_count = 0
+        for key in islice(scan, SCANNED_PER_TURN_MAX):
+            scanned_count += 1
             partition = self._state.image.partition(*key)
             if partition is None or (
                 partition.leader_id == partition.preferred_leader_id
@@ -105,38 +111,38 @@ class Leaders:
                 and partition.leader_id not in live.full
             ):
                 continue
-            if self._target(partition, live) not in (None, partition.leader_id):
+            if self._best_leader(partition, live) not in (None, partition.leader_id):
                 self._movable[key] = None
-        return looked_at < LOOKS_PER_TURN_MAX
+        return scanned_count < SCANNED_PER_TURN_MAX
 
     def rebalance(self, request: RebalanceLeaders) -> Result:
-        """Move the leaderships that still should move."""
+        """Move the requested leaderships, unless the reason for a move has gone."""
         live = LiveBrokers.of(self._state.image.brokers, self._sessions)
         records: list[MetadataRecord] = []
         for topic_id, index in request.partitions:
             partition = self._state.image.partition(topic_id, index)
-            target = None if partition is None else self._target(partition, live)
+            target = None if partition is None else self._best_leader(partition, live)
             if partition is None or target is None:
                 continue
-            record = self._change(partition, live, Wish(preferred=target), "automatic leader rebalance")
+            record = self._change(partition, live, ElectionOptions(preferred=target), "automatic leader rebalance")
             if record is not None:
                 probe("controller.leadership.evened_out")
                 records.append(record)
         return Result(records=tuple(records), response=None)
 
     def elect(self, request: ElectLeaders) -> Result:
-        """Hold the elections that an operator asks for."""
+        """Run the elections that an operator has requested."""
         live = LiveBrokers.of(self._state.image.brokers, self._sessions)
         records: list[MetadataRecord] = []
         results: list[ElectResult] = []
         seen: set[tuple[str, int]] = set()
-        asked_for = self._asked_for(request)
-        for name, index in asked_for[: self._changes_max]:
+        requested = self._requested_partitions(request)
+        for name, index in requested[: self._changes_max]:
             if (name, index) in seen:
                 continue
             seen.add((name, index))
             try:
-                partition = self._find(name, index)
+                partition = self._require_partition(name, index)
                 change = self._elect_unclean if request.unclean else self._elect_preferred
                 record = change(partition, live)
             except LogClusterError as error:
@@ -146,17 +152,17 @@ class Leaders:
             records.append(record)
             results.append(ElectResult(topic=name, partition=index, leader_id=record.leader_id))
         done = (*request.done, *results)
-        rest = tuple(asked_for[self._changes_max :])
+        rest = tuple(requested[self._changes_max :])
         more = replace(request, partitions=rest, done=done) if rest else None
         return Result(records=tuple(records), response=done, more=more)
 
-    def _asked_for(self, request: ElectLeaders) -> list[tuple[str, int]]:
+    def _requested_partitions(self, request: ElectLeaders) -> list[tuple[str, int]]:
         if request.partitions is not None:
             return list(request.partitions)
         needing = self._state.leaderless_keys() if request.unclean else self._state.misplaced_keys()
         return [(self._state.topic_name(topic_id), index) for topic_id, index in needing]
 
-    def _find(self, name: str, index: int) -> PartitionRegistration:
+    def _require_partition(self, name: str, index: int) -> PartitionRegistration:
         topic = self._state.image.topic_by_name(name)
         partition = None if topic is None else topic.partitions.get(index)
         if partition is None:
@@ -167,7 +173,9 @@ class Leaders:
         preferred = partition.preferred_leader_id
         if partition.leader_id == preferred:
             raise ElectionNotNeeded(leader_id=preferred)
-        record = self._change(partition, live, Wish(preferred=preferred), "preferred leader election requested")
+        record = self._change(
+            partition, live, ElectionOptions(preferred=preferred), "preferred leader election requested"
+        )
         if record is None or record.leader_id != preferred:
             raise PreferredLeaderNotAvailable(
                 f"the preferred leader, broker {preferred}, is not an active in-sync replica", broker_id=preferred
@@ -186,30 +194,32 @@ class Leaders:
                 leader_epoch=partition.leader_epoch + 1,
                 recovering=True,
             )
-        record = self._change(partition, live, Wish(allow_unclean=True), "unclean leader election requested")
+        record = self._change(partition, live, ElectionOptions(allow_unclean=True), "unclean leader election requested")
         if record is None or record.leader_id is None:
             raise LeaderNotAvailable("no replica of the partition is active")
         return record
 
-    def _target(self, partition: PartitionRegistration, live: LiveBrokers) -> int | None:
-        """Who should lead: the preferred leader, or where that one cannot, somebody in place of a draining leader.
+    def _best_leader(self, partition: PartitionRegistration, live: LiveBrokers) -> int | None:
+        """Return the best leader: the preferred one, else the current one, else any in-sync replica.
 
-        Partitions are led where there is room for records, if there is anywhere.
+        Draining and impaired brokers are excluded. One with a full disk is chosen only if all candidates are full.
         """
-        willing = live.active - live.draining - live.impaired
-        able = [member for member in partition.replicas if member in partition.in_sync_replicas and member in willing]
+        healthy = live.active - live.draining - live.impaired
+        candidates = [
+            member for member in partition.replicas if member in partition.in_sync_replicas and member in healthy
+        ]
         if live.full:
-            able = [member for member in able if member not in live.full] or able
-        if not able or partition.leader_id is None:
+            candidates = [member for member in candidates if member not in live.full] or candidates
+        if not candidates or partition.leader_id is None:
             return None
-        if partition.preferred_leader_id in able:
+        if partition.preferred_leader_id in candidates:
             return partition.preferred_leader_id
-        return partition.leader_id if partition.leader_id in able else able[0]
+        return partition.leader_id if partition.leader_id in candidates else candidates[0]
 
     def _change(
-        self, partition: PartitionRegistration, live: LiveBrokers, wish: Wish, reason: str
+        self, partition: PartitionRegistration, live: LiveBrokers, options: ElectionOptions, reason: str
     ) -> PartitionChangeRecord | None:
         rules = PartitionRules.of(self._state.config_of(partition.topic_id), trust_synced_logs=self._trust_synced_logs)
         return change_partition(
-            partition, in_sync=partition.in_sync_replicas, live=live, rules=rules, wish=wish, reason=reason
+            partition, in_sync=partition.in_sync_replicas, live=live, rules=rules, options=options, reason=reason
         )

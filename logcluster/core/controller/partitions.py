@@ -47,16 +47,16 @@ from logcluster.model.moves import PartitionMove
 from logcluster.model.probes import probe
 
 
-class CopyState(Enum):
+class LogState(Enum):
     """What is known about the data of a replica that leaves the ISR."""
 
     CLEAN = "clean"
     UNCLEAN_STOP = "unclean-stop"
-    """The process stopped without notice: what it had not synced may be gone."""
+    """The process crashed, so records that it had not synced may be lost."""
     DAMAGED = "damaged"
-    """A checksum is wrong somewhere: the broker serves nothing of it, and will fetch it again."""
+    """The log failed a checksum. The broker does not serve it, and will fetch it again."""
     LOST = "lost"
-    """The disk is another one, or failed."""
+    """The log directory was replaced, or has failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class LiveBrokers:
         deactivated: int | None = None,
         drained: int | None = None,
     ) -> LiveBrokers:
-        """Read the registrations, as they will be once the named broker is in its new state.
+        """Classify the brokers as they will be after the named broker has changed its state.
 
         A change that can elect a leader requires `sessions`.
         """
@@ -108,7 +108,7 @@ class LiveBrokers:
         return cls(frozenset(active), frozenset(draining), sessions.damaged, full, sessions.logs, impaired)
 
     def able_to_lead(self, partition: PartitionRegistration) -> frozenset[int]:
-        """Active brokers, less those with a damaged copy; whoever is in sync has fetched a new one since it said so."""
+        """The active brokers without a damaged log. An ISR member has fetched its log again since its report."""
         damaged = self.damaged.get((partition.topic_id, partition.partition))
         if not damaged:
             return self.active
@@ -125,7 +125,7 @@ class PartitionRules:
 
     @classmethod
     def of(cls, config: TopicConfig, *, trust_synced_logs: bool = True) -> PartitionRules:
-        """Read the settings; without `trust_synced_logs` an unclean stop counts the same in both flush modes."""
+        """Read the settings. Without `trust_synced_logs`, an unclean stop has the same effect in both flush modes."""
         return cls(
             min_in_sync=config.min_insync_replicas,
             is_unclean_allowed=config.unclean_leader_election_enable,
@@ -133,12 +133,12 @@ class PartitionRules:
         )
 
     def effective_min_in_sync(self, partition: PartitionRegistration) -> int:
-        """How many in-sync replicas make writes commit."""
+        """The smallest ISR with which the high watermark advances."""
         return min(self.min_in_sync, partition.replication_factor)
 
 
 class Election(NamedTuple):
-    """Outcome of an election: the leader, the in-sync replicas it implies, and whether records may be lost."""
+    """The result of an election: the leader, the ISR that follows from it, and whether records may be lost."""
 
     leader_id: int | None
     in_sync_replicas: tuple[int, ...]
@@ -146,7 +146,7 @@ class Election(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wish:
+class ElectionOptions:
     """Preferences that modify the normal election order.
 
     Attributes:
@@ -160,7 +160,7 @@ class Wish:
     allow_unclean: bool = False
 
 
-NO_WISH = Wish()
+DEFAULT_ELECTION = ElectionOptions()
 
 
 def elect(
@@ -171,25 +171,25 @@ def elect(
     last_known: tuple[int, ...],
     live: LiveBrokers,
     rules: PartitionRules,
-    wish: Wish = NO_WISH,
+    options: ElectionOptions = DEFAULT_ELECTION,
 ) -> Election:
-    """Choose a leader in the order given at the top of this file; the leader is None when nobody qualifies."""
+    """Choose a leader in the order that the module's docstring gives. The leader is None if no replica qualifies."""
     active = live.able_to_lead(before)
-    if wish.preferred is not None and wish.preferred in in_sync and wish.preferred in active - live.impaired:
-        return Election(wish.preferred, in_sync)
+    if options.preferred is not None and options.preferred in in_sync and options.preferred in active - live.impaired:
+        return Election(options.preferred, in_sync)
     current = before.leader_id
-    if current is not None and current != wish.avoid and current in in_sync and current in active:
+    if current is not None and current != options.avoid and current in in_sync and current in active:
         return Election(current, in_sync)
     candidates = [member for member in before.replicas if member in in_sync and member in active]
     # ablation election-from-isr: first candidates = [one for one in before.replicas if one in active][-1:]
     if candidates:
         probe("controller.election.in_sync_replica")
         # ablation election-from-isr: Election(candidates[0], (*in_sync, *candidates))
-        return Election(_most_wanted(candidates, live, wish), in_sync)
+        return Election(_best_candidate(candidates, live, options), in_sync)
     if in_sync:
         probe("controller.election.in_sync_replicas_inactive")
         return Election(None, in_sync)
-    may_wait = not (wish.allow_unclean or rules.is_unclean_allowed)
+    may_wait = not (options.allow_unclean or rules.is_unclean_allowed)
     best = live.logs.choose(before, eligible, active, may_wait=may_wait)
     # ablation eligible-replicas-first: False
     if best is not None:
@@ -206,20 +206,20 @@ def elect(
             probe("controller.election.only_copy_returned")
             return Election(returned, (returned,), is_unclean=not rules.is_synced)
     # ablation unclean-election-off: True
-    if rules.is_unclean_allowed or wish.allow_unclean:
+    if rules.is_unclean_allowed or options.allow_unclean:
         # An adding replica may be empty. If it led, the move would complete and delete the real copies.
         originals = before.replicas if before.move is None else before.move.original
         survivors = [member for member in originals if member in active]
         if survivors:
             probe("controller.election.unclean")
-            chosen = _most_wanted(list(live.logs.best_known(before, survivors)), live, wish)
+            chosen = _best_candidate(list(live.logs.best_known(before, survivors)), live, options)
             return Election(chosen, (chosen,), is_unclean=True)
     return Election(None, ())
 
 
-def _most_wanted(candidates: list[int], live: LiveBrokers, wish: Wish) -> int:
+def _best_candidate(candidates: list[int], live: LiveBrokers, options: ElectionOptions) -> int:
     return min(
-        candidates, key=lambda one: (one in live.impaired, one == wish.avoid, one in live.draining, one in live.full)
+        candidates, key=lambda one: (one in live.impaired, one == options.avoid, one in live.draining, one in live.full)
     )
 
 
@@ -230,26 +230,26 @@ def change_partition(
     live: LiveBrokers,
     rules: PartitionRules,
     reason: str,
-    wish: Wish = NO_WISH,
+    options: ElectionOptions = DEFAULT_ELECTION,
     leaving: int | None = None,
-    leaving_copy: CopyState = CopyState.CLEAN,
+    leaving_log: LogState = LogState.CLEAN,
     is_recovering: bool | None = None,
     clears_eligible: bool = False,
 ) -> PartitionChangeRecord | None:
-    """Decide everything that follows when the in-sync replicas become `in_sync`; None when nothing changes.
+    """Return the change of leader, ELR and epochs that follows from the ISR `in_sync`; None if nothing changes.
 
     Args:
-        leaving: the broker whose copy `leaving_copy` speaks of; it must not be in `in_sync`.
-        is_recovering: the leader's own word about its recovery; None leaves it.
-        clears_eligible: forget the ELR (min.insync.replicas was written).
+        leaving: the broker whose log is in the state `leaving_log`. It must not be in `in_sync`.
+        is_recovering: the recovery state that the leader reports; None keeps the current one.
+        clears_eligible: clear the ELR, because `min.insync.replicas` was set.
     """
-    eligible = () if clears_eligible else _eligible_after(before, in_sync, leaving, leaving_copy, rules)
+    eligible = () if clears_eligible else _eligible_after(before, in_sync, leaving, leaving_log, rules)
     last_known = before.last_known_leaders if before.leader_id is None else (before.leader_id,)
-    if leaving_copy is CopyState.LOST:
+    if leaving_log is LogState.LOST:
         probe("controller.copy.lost")
         last_known = tuple(member for member in last_known if member != leaving)
     election = elect(
-        before, in_sync=in_sync, eligible=eligible, last_known=last_known, live=live, rules=rules, wish=wish
+        before, in_sync=in_sync, eligible=eligible, last_known=last_known, live=live, rules=rules, options=options
     )
     if election.leader_id is None and any(member in live.active for member in before.replicas):
         probe("controller.election.unclean_refused")
@@ -257,11 +257,11 @@ def change_partition(
         eligible = ()
     elif len(election.in_sync_replicas) < len(before.in_sync_replicas):
         probe("controller.in_sync.shrunk_below_min")
-    leads_anew = (
+    needs_new_epoch = (
         # ablation new-epoch-after-restart: election.leader_id not in (None, before.leader_id, *last_known)
         election.leader_id != before.leader_id
         or election.is_unclean
-        or (leaving_copy is CopyState.DAMAGED and before.leader_id is not None)
+        or (leaving_log is LogState.DAMAGED and before.leader_id is not None)
     )
     recovering = election.is_unclean or (before.is_recovering if is_recovering is None else is_recovering)
     record = PartitionChangeRecord(
@@ -271,7 +271,7 @@ def change_partition(
         eligible_leader_replicas=tuple(member for member in eligible if member not in election.in_sync_replicas),
         last_known_leaders=last_known if election.leader_id is None else (),
         leader_id=election.leader_id,
-        leader_epoch=live.logs.newest_epoch(before) + 1 if leads_anew else before.leader_epoch,
+        leader_epoch=live.logs.newest_epoch(before) + 1 if needs_new_epoch else before.leader_epoch,
         partition_epoch=before.partition_epoch + 1,
         recovering=recovering,
         reason=reason,
@@ -303,7 +303,7 @@ def _complete_move(
     leader_id = record.leader_id
     if leader_id not in in_sync:
         probe("controller.move.leader_removed")
-        leader_id = _most_wanted([member for member in in_sync if member in live.active], live, NO_WISH)
+        leader_id = _best_candidate([member for member in in_sync if member in live.active], live, DEFAULT_ELECTION)
     changes_minimum = min(rules.min_in_sync, len(move.target)) != rules.effective_min_in_sync(before)
     return replace(
         record,
@@ -318,7 +318,7 @@ def _complete_move(
 
 
 def unchanged(before: PartitionRegistration, reason: str) -> PartitionChangeRecord:
-    """The partition as it is, under the next partition epoch."""
+    """Return a record that only increases the partition epoch."""
     return PartitionChangeRecord(
         topic_id=before.topic_id,
         partition=before.partition,
@@ -337,22 +337,21 @@ def _eligible_after(
     before: PartitionRegistration,
     in_sync: tuple[int, ...],
     leaving: int | None,
-    leaving_copy: CopyState,
+    leaving_log: LogState,
     rules: PartitionRules,
 ) -> tuple[int, ...]:
-    """Members that leave now, then those that were eligible; a doubtful one last, a worthless one not at all.
+    """Return the new ELR: the replicas that leave the ISR now, followed by the previous ELR.
 
-    A damaged one only when there is nobody else.
+    After an unclean stop, a replica goes to the end if it synced every write, and is dropped otherwise. A lost replica
+    is dropped. A damaged one is kept only if no other replica is in sync or eligible.
     """
     members = [
         member for member in (*before.in_sync_replicas, *before.eligible_leader_replicas) if member not in in_sync
     ]
-    if leaving is not None and leaving in members and leaving_copy is not CopyState.CLEAN:
+    if leaving is not None and leaving in members and leaving_log is not LogState.CLEAN:
         members.remove(leaving)
         is_last = not in_sync and not members
-        if (leaving_copy is CopyState.UNCLEAN_STOP and rules.is_synced) or (
-            leaving_copy is CopyState.DAMAGED and is_last
-        ):
+        if (leaving_log is LogState.UNCLEAN_STOP and rules.is_synced) or (leaving_log is LogState.DAMAGED and is_last):
             probe("controller.eligible.doubtful_kept")
             members.append(leaving)
     # ablation eligible-leader-replicas: ()
@@ -371,5 +370,5 @@ def _differs(record: PartitionChangeRecord, before: PartitionRegistration) -> bo
 
 
 def without(members: tuple[int, ...], broker_id: int) -> tuple[int, ...]:
-    """`members` without one."""
+    """Return `members` without this broker."""
     return tuple(member for member in members if member != broker_id)

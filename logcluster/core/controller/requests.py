@@ -39,11 +39,11 @@ class RegisterBroker:
     is_gateway: bool = False
     previous_broker_epoch: int | None = None
     feature_level_max: int = FEATURE_LEVEL_MAX
-    """The newest feature level that the broker's program knows."""
+    """The highest feature level that the broker's version supports."""
     is_continued: bool = False
-    """A further step of the same request."""
+    """Whether this continues a registration that takes several entries."""
     demands_proof_of_nodes: bool = False
-    """It lets only nodes do what is for nodes."""
+    """The broker requires callers of the internal services to authenticate as nodes."""
     history_id: bytes | None = None
     """See `ClusterRecord`. None if the broker has never received metadata."""
 
@@ -87,12 +87,12 @@ class Heartbeat:
     disk_full: bool = False
     disk_critical: bool = False
     storage_use: Mapping[str, int] = field(default_factory=dict)
-    """What the partitions take that the broker leads, by topic prefix; see `core.rights.storage`."""
+    """The storage used by the partitions that the broker leads, by topic prefix; see `core.rights.storage`."""
     waiting_use: Mapping[str, int] = field(default_factory=dict)
     """The storage used by the scheduled and prepared records that the broker coordinates."""
     demands_proof_of_nodes: bool = False
     machine: str = ""
-    """What the broker calls its machine; empty: it does not say."""
+    """The name of the broker's machine; empty if it reports none."""
     external: ExternalAddress = NO_EXTERNAL_ADDRESS
     lacks_object_store: bool = False
     history_id: bytes | None = None
@@ -108,7 +108,7 @@ class HeartbeatResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FenceBroker:
-    """The controller itself found a broker dead; ignored unless `broker_epoch` is still its registration."""
+    """The controller's own request to fence a broker; ignored unless `broker_epoch` is still its registration."""
 
     broker_id: int
     broker_epoch: int
@@ -128,7 +128,7 @@ class BulkChangePurpose(Enum):
 
     LEAVE = "leave"
     """A broker is no longer active."""
-    FILL_VACANCIES = "fill-vacancies"
+    ELECT_LEADERLESS = "elect-leaderless"
     DRAIN = "drain"
     HAND_OVER = "hand-over"
     """A broker is impaired, or its disk is full."""
@@ -170,7 +170,7 @@ class AlterPartitions:
     broker_epoch: int
     partitions: tuple[AlterPartition, ...]
     done: tuple[AlterPartitionResult, ...] = ()
-    """What became of earlier ones, where they are too many for one entry."""
+    """The results of the earlier entries, if the request is too large for one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -265,7 +265,7 @@ class DeleteTopics:
     validate_only: bool = False
     topic_ids: Mapping[str, TopicId] = field(default_factory=dict)
     done: tuple[TopicResult, ...] = ()
-    """What became of earlier ones, where they have too many partitions for one entry."""
+    """The results of the earlier entries, if the topics have too many partitions for one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -349,7 +349,7 @@ class ElectLeaders:
     partitions: tuple[tuple[str, int], ...] | None
     unclean: bool = False
     done: tuple[ElectResult, ...] = ()
-    """What became of earlier ones, where they are too many for one entry."""
+    """The results of the earlier entries, if the request is too large for one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -364,7 +364,7 @@ class ElectResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RebalanceLeaders:
-    """The controller itself moves leaderships: off draining brokers, and back to preferred leaders."""
+    """The controller's own request to move leaderships off draining brokers, and back to preferred leaders."""
 
     partitions: tuple[tuple[TopicId, int], ...]
 

@@ -17,35 +17,35 @@ from logcluster.core.rights.storage import StorageUses
 from logcluster.model.probes import probe
 
 DamagedReplicas = Mapping[PartitionKey, Mapping[int, int]]
-"""By partition: which brokers say that their copy is damaged, each with the leader epoch it speaks of."""
+"""For each partition, the brokers that report a damaged log, with the leader epoch of each report."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Session:
-    """What is known of one registered broker process."""
+    """The session of one registered broker process."""
 
     broker_epoch: int
     last_contact_ms: int
     metadata_offset: int = 0
     is_connected: bool = False
-    was_heard: bool = False
-    """Whether this controller itself heard from it, or only believes that it lives."""
-    dropped_at_ms: int | None = None
-    """When its connection broke; None while connected or not known."""
-    is_gone: bool = False
-    """Proved dead: its port refused, or another process answered there."""
+    has_contact: bool = False
+    """Whether this controller has heard from it. Otherwise, it only assumes that the broker is alive."""
+    disconnected_at_ms: int | None = None
+    """When its connection broke; None while it is connected, or if that is unknown."""
+    has_exited: bool = False
+    """The process is known to be dead: its port refused a connection, or another process responded there."""
     unfence_offset: int = 0
-    """It is trusted again only once it has applied the log up to here: its own fencing included."""
+    """The metadata offset that it must apply before it is unfenced. This includes the record of its own fencing."""
     shutdown_offset: int | None = None
-    """Index of the entry by which its controlled shutdown began."""
-    is_failed: bool = False
-    """It said that its log directory failed."""
+    """The metadata offset at which its controlled shutdown began."""
+    has_failed_directory: bool = False
+    """It has reported a failure of its log directory."""
     is_disk_critical: bool = False
-    """It said that half of its disk's reserve is used."""
+    """It has reported that half of its disk's reserve is used."""
     feature_level_max: int = 1
-    """The newest feature level that its program knows."""
+    """The highest feature level that its version supports."""
     demands_proof_of_nodes: bool = False
-    """It lets only nodes do what is for nodes."""
+    """It requires callers of the internal services to authenticate as nodes."""
     lacks_object_store: bool = False
     """It has reported that it has no `tiering.url`."""
 
@@ -76,7 +76,7 @@ class BrokerSessions:
         self.full: set[int] = set()
         self.machines: dict[int, str] = {}
         self.storage = StorageUses()
-        self._with_damage: set[int] = set()
+        self._damaged_brokers: set[int] = set()
         self.timeout_ms = timeout_ms
         self._grace_ms = grace_ms
         self._sessions = {
@@ -89,60 +89,60 @@ class BrokerSessions:
         return self._sessions.get(broker_id)
 
     def start(self, broker_id: int, *, broker_epoch: int, now_ms: int) -> Session:
-        """Begin anew for a process that has just registered."""
+        """Start a new session for a process that has just registered."""
         session = Session(broker_epoch=broker_epoch, last_contact_ms=now_ms, unfence_offset=broker_epoch)
-        session.was_heard = True
+        session.has_contact = True
         self._sessions[broker_id] = session
-        self.note_damaged(broker_id, {})
+        self.set_damaged(broker_id, {})
         self.logs.forget(broker_id)
         self.full.discard(broker_id)
         self.storage.forget(broker_id)
         return session
 
-    def heard(self, broker_id: int, *, broker_epoch: int, metadata_offset: int, now_ms: int) -> Session:
-        """Note a heartbeat of the current registration."""
+    def record_heartbeat(self, broker_id: int, *, broker_epoch: int, metadata_offset: int, now_ms: int) -> Session:
+        """Record a heartbeat of the current registration."""
         session = self._sessions.get(broker_id)
         if session is None or session.broker_epoch != broker_epoch:
             session = self.start(broker_id, broker_epoch=broker_epoch, now_ms=now_ms)
         session.last_contact_ms = now_ms
         session.metadata_offset = max(session.metadata_offset, metadata_offset)
-        session.was_heard = True
+        session.has_contact = True
         session.is_connected = True
-        session.is_gone = False
-        session.dropped_at_ms = None
+        session.has_exited = False
+        session.disconnected_at_ms = None
         return session
 
-    def dropped(self, broker_id: int, *, broker_epoch: int, now_ms: int) -> None:
-        """Note that the connection of this registration broke; a newer registration is not touched."""
+    def record_disconnect(self, broker_id: int, *, broker_epoch: int, now_ms: int) -> None:
+        """Record that this registration's connection broke. A newer registration is not affected."""
         session = self._sessions.get(broker_id)
         if session is not None and session.broker_epoch == broker_epoch:
             session.is_connected = False
-            session.dropped_at_ms = now_ms
-            self.storage.forget(broker_id)  # others may lead soon what it has led
+            session.disconnected_at_ms = now_ms
+            self.storage.forget(broker_id)  # other brokers may soon lead its partitions, and report their usage
 
-    def gone(self, broker_id: int, *, broker_epoch: int) -> None:
-        """Note proof that the process of this registration no longer runs; an open connection is better proof."""
+    def record_exit(self, broker_id: int, *, broker_epoch: int) -> None:
+        """Record that a probe found this registration's process dead. Ignored while its connection is open."""
         session = self._sessions.get(broker_id)
         if session is not None and session.broker_epoch == broker_epoch and not session.is_connected:
-            session.is_gone = True
+            session.has_exited = True
 
     def forget(self, broker_id: int) -> None:
-        """The broker is unregistered."""
+        """Remove everything about a broker that has been unregistered."""
         self._sessions.pop(broker_id, None)
         self.machines.pop(broker_id, None)
-        self.note_damaged(broker_id, {})
+        self.set_damaged(broker_id, {})
         self.logs.forget(broker_id)
         self.full.discard(broker_id)
         self.storage.forget(broker_id)
 
-    def note_damaged(self, broker_id: int, reports: Mapping[PartitionKey, int]) -> bool:
-        """Note all that is damaged on a broker, with leader epochs; returns whether anything is sound again."""
-        if not reports and broker_id not in self._with_damage:
+    def set_damaged(self, broker_id: int, reports: Mapping[PartitionKey, int]) -> bool:
+        """Replace a broker's damage reports. Return whether any of its replicas has been repaired."""
+        if not reports and broker_id not in self._damaged_brokers:
             return False
         if reports:
-            self._with_damage.add(broker_id)
+            self._damaged_brokers.add(broker_id)
         else:
-            self._with_damage.discard(broker_id)
+            self._damaged_brokers.discard(broker_id)
         recovered = [key for key, brokers in self.damaged.items() if broker_id in brokers and key not in reports]
         for key in recovered:
             brokers = self.damaged[key]
@@ -153,15 +153,18 @@ class BrokerSessions:
             self.damaged.setdefault(key, {})[broker_id] = leader_epoch
         return bool(recovered)
 
-    def note_full(self, broker_id: int, *, is_full: bool) -> bool:
-        """Note whether a broker's disk is full; returns whether that is news."""
+    def set_full(self, broker_id: int, *, is_full: bool) -> bool:
+        """Record whether a broker's disk is full. Return whether that is a change."""
         if is_full == (broker_id in self.full):
             return False
         self.full ^= {broker_id}
         return True
 
     def is_damaged(self, broker_id: int, partition: PartitionRegistration) -> bool:
-        """Is the broker's copy of a partition damaged? What is in sync has been fetched again since an old report."""
+        """Whether the broker's log of a partition is damaged.
+
+        A report from an earlier leader epoch does not count for an ISR member, which has fetched the log again.
+        """
         leader_epoch = self.damaged.get((partition.topic_id, partition.partition), {}).get(broker_id)
         if leader_epoch is None:
             return False
@@ -173,8 +176,8 @@ class BrokerSessions:
         return bool(hosts) and all(session is not None and session.lacks_object_store for session in hosts)
 
     def is_live(self, broker_id: int, *, now_ms: int) -> bool:
-        """Is the registered process believed to run? While connected, or until timeout, grace or proof end it."""
-        return self.lapse_reason(broker_id, now_ms=now_ms) is None
+        """Whether the session is valid: it has not timed out, stayed disconnected, or been found dead."""
+        return self.expiry_reason(broker_id, now_ms=now_ms) is None
 
     def is_late(self, broker_id: int, *, now_ms: int) -> bool:
         """Whether the broker is disconnected, or half of its session timeout has passed."""
@@ -184,25 +187,25 @@ class BrokerSessions:
     def has_exited(self, broker_id: int) -> bool:
         """Whether a probe has found the broker's process gone."""
         session = self._sessions.get(broker_id)
-        return session is None or session.is_gone
+        return session is None or session.has_exited
 
-    def is_known(self, broker_id: int, *, now_ms: int) -> bool:
-        """Did this controller hear from the broker, or is it surely not there?"""
+    def has_known_state(self, broker_id: int, *, now_ms: int) -> bool:
+        """Whether this controller has heard from the broker, or its session has expired."""
         session = self._sessions.get(broker_id)
-        return session is None or session.was_heard or self.lapse_reason(broker_id, now_ms=now_ms) is not None
+        return session is None or session.has_contact or self.expiry_reason(broker_id, now_ms=now_ms) is not None
 
-    def lapse_reason(self, broker_id: int, *, now_ms: int) -> str | None:
-        """Say why the session is over, or None while it is not."""
+    def expiry_reason(self, broker_id: int, *, now_ms: int) -> str | None:
+        """Return why the session has expired, or None if it is still valid."""
         session = self._sessions.get(broker_id)
         if session is None:
             return "no session"
-        if session.is_gone:
+        if session.has_exited:
             probe("controller.session.process_gone")
             return "its process has exited"
         if now_ms - session.last_contact_ms >= self.timeout_ms:
             probe("controller.session.silent")
             return f"no heartbeat for {now_ms - session.last_contact_ms} ms"
-        if session.dropped_at_ms is not None and now_ms - session.dropped_at_ms >= self._grace_ms:
+        if session.disconnected_at_ms is not None and now_ms - session.disconnected_at_ms >= self._grace_ms:
             probe("controller.session.disconnected")
-            return f"disconnected for {now_ms - session.dropped_at_ms} ms"
+            return f"disconnected for {now_ms - session.disconnected_at_ms} ms"
         return None

@@ -24,13 +24,13 @@ PARTITIONS_PER_STEP: Final = 250
 """The size of a step of the controller's long work. Its costs count partitions: placing one, writing its record and
 applying the record cost 1 each, and take up to a few tens of microseconds."""
 ENTRIES_PER_COST: Final = 5
-"""Partitions that enter the indexes at the cost of changing one."""
+"""Indexing this many new partitions costs as much as changing one."""
 
 PartitionKey = tuple[TopicId, int]
 
 
 class ControllerState:
-    """A metadata image with indexes; changes in `replay` and `move_to` only.
+    """A metadata image with indexes.
 
     Attributes:
         image: the state, uncommitted changes included on the active controller.
@@ -49,7 +49,7 @@ class ControllerState:
         self._partition_count = 0
         for topic in image.topics.values():
             for partition in topic.partitions.values():
-                self._enter(partition)
+                self._add_partition(partition)
 
     @property
     def partition_count(self) -> int:
@@ -59,7 +59,7 @@ class ControllerState:
     def hosted_keys(self, broker_id: int) -> Iterator[PartitionKey]:
         """Every partition that had a replica on the broker when this was called, in a repeatable order.
 
-        May be read while the state changes: what is gone by then may be named, what is new may not.
+        The state may change during the iteration. Deleted partitions may still appear, and new ones may be missing.
         """
         topics = self._hosted.get(broker_id, {})
         return ((topic_id, index) for topic_id in list(topics) for index in list(topics.get(topic_id, ())))
@@ -131,62 +131,62 @@ class ControllerState:
         return delta
 
     def advance(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Take the next image, made from this one with `delta`."""
+        """Switch to the image that results from applying `delta` to the current one."""
         run_all(self.advancing(image, delta))
 
     def advancing(self, image: MetadataImage, delta: MetadataDelta) -> Steps[None]:
-        """As `advance`, in pieces; in between the indexes are of no use."""
+        """Like `advance`, but in steps. The indexes are invalid between the steps."""
         before, self.image = self.image, image
         for topic in delta.removed_topics:
             known = before.topics.get(topic.topic_id)
             if known is not None:
-                self._forget(known)
+                self._remove_topic(known)
                 yield 1 + len(known.partitions) // ENTRIES_PER_COST
         for number, (earlier, partition) in enumerate(delta.steps(before), 1):
             if number % PARTITIONS_PER_STEP == 0:
                 yield PARTITIONS_PER_STEP // ENTRIES_PER_COST
             if earlier is None:
-                self._enter(partition)
+                self._add_partition(partition)
             else:
-                self._change(earlier, partition)
+                self._update_partition(earlier, partition)
 
     @staticmethod
     def building(image: MetadataImage) -> Steps[ControllerState]:
-        """Make the state of an image in pieces."""
+        """Build the state of an image in steps."""
         state = ControllerState()
         state.image = image
         for topic in image.topics.values():
             for number, partition in enumerate(topic.partitions.values(), 1):
-                state._enter(partition)
+                state._add_partition(partition)
                 if number % PARTITIONS_PER_STEP == 0:
                     yield PARTITIONS_PER_STEP // ENTRIES_PER_COST
             yield 1
         return state
 
     def add_topics(self, new: ControllerState, *, index: int, term: int) -> None:
-        """As `replay` of the records that create the topics of `new`; costs what there are of topics and brokers."""
+        """Like `replay` of the records that create the topics of `new`, at a cost per topic and broker."""
         self.image = self.image.with_topics(new.image, offset=index, term=term)
         for broker_id, topics in new._hosted.items():
             self._hosted.setdefault(broker_id, {}).update(topics)
-        _add(self._hosted_counts, new._hosted_counts)
-        _add(self._preferred_counts, new._preferred_counts)
-        _add(self._in_sync_counts, new._in_sync_counts)
-        _add(self._led_counts, new._led_counts)
+        _add_counts(self._hosted_counts, new._hosted_counts)
+        _add_counts(self._preferred_counts, new._preferred_counts)
+        _add_counts(self._in_sync_counts, new._in_sync_counts)
+        _add_counts(self._led_counts, new._led_counts)
         self._leaderless.update(new._leaderless)
         self._misplaced.update(new._misplaced)
         self._moving.update(new._moving)
         self._partition_count += new._partition_count
 
     def move_to(self, image: MetadataImage) -> None:
-        """Take any other image, such as the committed one when what came after it is void; costs what differs."""
+        """Switch to any image, such as the committed one after losing leadership. Only what differs is indexed."""
         before, self.image = self.image, image
         for topic_id, topic in before.topics.items():
             after = image.topics.get(topic_id)
             if after is None:
-                self._forget(topic)
+                self._remove_topic(topic)
             elif after is not topic:
                 for partition in topic.partitions.missing_from(after.partitions):
-                    self._leave(partition)
+                    self._remove_partition(partition)
         for topic_id, topic in image.topics.items():
             earlier = before.topics.get(topic_id)
             if earlier is topic:
@@ -197,11 +197,11 @@ class ControllerState:
             for partition in changed:
                 known = None if earlier is None else earlier.partitions.get(partition.partition)
                 if known is None:
-                    self._enter(partition)
+                    self._add_partition(partition)
                 else:
-                    self._change(known, partition)
+                    self._update_partition(known, partition)
 
-    def _enter(self, partition: PartitionRegistration) -> None:
+    def _add_partition(self, partition: PartitionRegistration) -> None:
         topic_id, index = partition.topic_id, partition.partition
         self._partition_count += 1
         for broker_id in partition.replicas:
@@ -212,12 +212,12 @@ class ControllerState:
         self._count_in_sync(partition.in_sync_replicas, 1)
         self._led_counts[partition.leader_id] = self._led_counts.get(partition.leader_id, 0) + 1
         if partition.leader_id != preferred or partition.move is not None:
-            self._mark(partition)
+            self._update_key_sets(partition)
 
-    def _change(self, before: PartitionRegistration, after: PartitionRegistration) -> None:
+    def _update_partition(self, before: PartitionRegistration, after: PartitionRegistration) -> None:
         if after.replicas != before.replicas or after.move is not before.move:
-            self._leave(before)
-            self._enter(after)
+            self._remove_partition(before)
+            self._add_partition(after)
             return
         members, members_before = after.in_sync_replicas, before.in_sync_replicas
         if members != members_before:
@@ -226,21 +226,21 @@ class ControllerState:
         if after.leader_id != before.leader_id:
             self._led_counts[before.leader_id] -= 1
             self._led_counts[after.leader_id] = self._led_counts.get(after.leader_id, 0) + 1
-            self._mark(after)
+            self._update_key_sets(after)
 
-    def _leave(self, partition: PartitionRegistration) -> None:
+    def _remove_partition(self, partition: PartitionRegistration) -> None:
         for broker_id in partition.replicas:
             del self._hosted[broker_id][partition.topic_id][partition.partition]
             self._hosted_counts[broker_id] -= 1
-        self._uncount(partition)
+        self._remove_from_counts(partition)
 
-    def _forget(self, topic: TopicImage) -> None:
+    def _remove_topic(self, topic: TopicImage) -> None:
         for partition in topic.partitions.values():
-            self._uncount(partition)
+            self._remove_from_counts(partition)
         for broker_id, topics in self._hosted.items():
             self._hosted_counts[broker_id] -= len(topics.pop(topic.topic_id, ()))
 
-    def _uncount(self, partition: PartitionRegistration) -> None:
+    def _remove_from_counts(self, partition: PartitionRegistration) -> None:
         self._partition_count -= 1
         self._preferred_counts[partition.preferred_leader_id] -= 1
         self._count_in_sync(partition.in_sync_replicas, -1)
@@ -255,7 +255,7 @@ class ControllerState:
         for broker_id in broker_ids:
             counts[broker_id] = counts.get(broker_id, 0) + difference
 
-    def _mark(self, partition: PartitionRegistration) -> None:
+    def _update_key_sets(self, partition: PartitionRegistration) -> None:
         key = (partition.topic_id, partition.partition)
         for keys, is_in in (
             (self._leaderless, partition.leader_id is None),
@@ -283,7 +283,9 @@ class ControllerState:
         invariant(_sorted(self._hosted) == _sorted(fresh._hosted), "the index of hosted partitions matches the image")
         for name in ("_hosted_counts", "_preferred_counts", "_in_sync_counts", "_led_counts"):
             invariant(
-                _filled(getattr(self, name)) == _filled(getattr(fresh, name)), "the counts match the image", counts=name
+                _nonzero(getattr(self, name)) == _nonzero(getattr(fresh, name)),
+                "the counts match the image",
+                counts=name,
             )
         for topic in self.image.topics.values():
             for partition in topic.partitions.values():
@@ -300,7 +302,7 @@ class ControllerState:
             raise InvariantViolation("a partition with in-sync replicas has a leader", partition=partition)
 
 
-def _add[K](counts: dict[K, int], more: Mapping[K, int]) -> None:
+def _add_counts[K](counts: dict[K, int], more: Mapping[K, int]) -> None:
     for key, count in more.items():
         counts[key] = counts.get(key, 0) + count
 
@@ -314,5 +316,5 @@ def _sorted(hosted: Mapping[int, Mapping[TopicId, Mapping[int, None]]]) -> dict[
     }
 
 
-def _filled(counts: Mapping[int | None, int]) -> dict[int | None, int]:
+def _nonzero(counts: Mapping[int | None, int]) -> dict[int | None, int]:
     return {key: value for key, value in counts.items() if value}

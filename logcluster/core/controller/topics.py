@@ -12,7 +12,7 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
-from logcluster.core.controller.bulk_changes import LOOKS_PER_CHANGE
+from logcluster.core.controller.bulk_changes import CHECKS_PER_CHANGE
 from logcluster.core.controller.gateways import refuse_gateways
 from logcluster.core.controller.partitions import LiveBrokers, PartitionRules, change_partition, unchanged
 from logcluster.core.controller.placement import PlacementBroker, place
@@ -312,7 +312,7 @@ class Topics:
         seen: set[str] = set()
         partition_count = 0
         for name in request.names:
-            if partition_count > self._changes_max * LOOKS_PER_CHANGE:
+            if partition_count > self._changes_max * CHECKS_PER_CHANGE:
                 break
             topic = self._state.image.topic_by_name(name)
             if topic is None or name in seen:

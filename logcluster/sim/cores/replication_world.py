@@ -158,16 +158,16 @@ class ReplicationWorld(Schedule):
         """The controller notices a broken connection."""
         controller = self.controller.controller
         if controller is not None and not self.is_blocked(broker_id, CONTROLLER_ID):
-            controller.sessions.dropped(broker_id, broker_epoch=broker_epoch, now_ms=self.now_ms)
+            controller.sessions.record_disconnect(broker_id, broker_epoch=broker_epoch, now_ms=self.now_ms)
             if self.chance(0.5):
-                controller.sessions.gone(broker_id, broker_epoch=broker_epoch)
+                controller.sessions.record_exit(broker_id, broker_epoch=broker_epoch)
 
     def lose_session(self, broker_id: int, broker_epoch: int) -> None:
         """The connection between a broker and the controller breaks, and nobody knows more."""
         controller = self.controller.controller
         if controller is not None:
             self.book.probe("core.controller.session_lost")
-            controller.sessions.dropped(broker_id, broker_epoch=broker_epoch, now_ms=self.now_ms)
+            controller.sessions.record_disconnect(broker_id, broker_epoch=broker_epoch, now_ms=self.now_ms)
 
     def believed_leader(self) -> tuple[int, int] | None:
         """Whom a client takes for the leader, from the metadata of some broker; and in which epoch."""

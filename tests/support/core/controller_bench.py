@@ -101,8 +101,8 @@ class Bench:
 
     def crash(self, broker_id):
         """The process dies and the controller has proof of it."""
-        self.controller.sessions.dropped(broker_id, broker_epoch=self.epoch(broker_id), now_ms=self.now_ms)
-        self.controller.sessions.gone(broker_id, broker_epoch=self.epoch(broker_id))
+        self.controller.sessions.record_disconnect(broker_id, broker_epoch=self.epoch(broker_id), now_ms=self.now_ms)
+        self.controller.sessions.record_exit(broker_id, broker_epoch=self.epoch(broker_id))
         self.run_due()
 
     def restart(self, broker_id, *, clean=False, incarnation=b"b", directory=None):

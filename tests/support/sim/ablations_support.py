@@ -207,8 +207,8 @@ class ControllerBench:
     def stop(self, broker_id: int) -> None:
         """The process is found dead."""
         sessions = self.controller.sessions
-        sessions.dropped(broker_id, broker_epoch=self.epoch(broker_id), now_ms=0)
-        sessions.gone(broker_id, broker_epoch=self.epoch(broker_id))
+        sessions.record_disconnect(broker_id, broker_epoch=self.epoch(broker_id), now_ms=0)
+        sessions.record_exit(broker_id, broker_epoch=self.epoch(broker_id))
         self.do(FenceBroker(broker_id=broker_id, broker_epoch=self.epoch(broker_id), reason="test"))
 
     @property

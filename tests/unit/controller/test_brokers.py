@@ -111,13 +111,13 @@ def test_another_process_is_refused_while_the_first_one_lives_and_accepted_once_
 def test_proof_that_a_process_is_gone_makes_room_for_the_next_at_once_but_not_while_it_is_connected():
     bench = Bench(2)
     sessions = bench.controller.sessions
-    sessions.gone(1, broker_epoch=bench.epoch(1))
+    sessions.record_exit(1, broker_epoch=bench.epoch(1))
     with pytest.raises(DuplicateBrokerRegistration):
         bench.register(1, incarnation=b"b")
-    sessions.dropped(1, broker_epoch=bench.epoch(1), now_ms=0)
+    sessions.record_disconnect(1, broker_epoch=bench.epoch(1), now_ms=0)
     with pytest.raises(DuplicateBrokerRegistration):
         bench.register(1, incarnation=b"b")
-    sessions.gone(1, broker_epoch=bench.epoch(1))
+    sessions.record_exit(1, broker_epoch=bench.epoch(1))
     bench.register(1, incarnation=b"b")
 
 
@@ -138,7 +138,7 @@ def test_a_silent_broker_is_fenced_after_the_session_timeout_and_no_sooner():
 def test_a_dropped_session_has_a_grace_in_which_the_broker_may_come_back():
     bench = Bench(2)
     sessions = bench.controller.sessions
-    sessions.dropped(1, broker_epoch=bench.epoch(1), now_ms=0)
+    sessions.record_disconnect(1, broker_epoch=bench.epoch(1), now_ms=0)
     bench.now_ms = 299
     bench.run_due()
     assert not bench.image.brokers[1].is_fenced
@@ -146,7 +146,7 @@ def test_a_dropped_session_has_a_grace_in_which_the_broker_may_come_back():
     bench.now_ms = 400
     bench.run_due()
     assert not bench.image.brokers[1].is_fenced
-    sessions.dropped(1, broker_epoch=bench.epoch(1), now_ms=400)
+    sessions.record_disconnect(1, broker_epoch=bench.epoch(1), now_ms=400)
     bench.now_ms = 700
     bench.run_due()
     assert bench.image.brokers[1].is_fenced
@@ -157,8 +157,8 @@ def test_the_end_of_an_earlier_session_does_not_touch_the_present_one():
     old = bench.epoch(1)
     bench.crash(1)
     bench.restart(1)
-    bench.controller.sessions.dropped(1, broker_epoch=old, now_ms=0)
-    bench.controller.sessions.gone(1, broker_epoch=old)
+    bench.controller.sessions.record_disconnect(1, broker_epoch=old, now_ms=0)
+    bench.controller.sessions.record_exit(1, broker_epoch=old)
     bench.do(FenceBroker(broker_id=1, broker_epoch=old, reason="late"))
     bench.now_ms = 400
     bench.run_due()

@@ -47,8 +47,8 @@ def changed(records):
 
 def die(made, broker_id):
     """The process is gone, and the controller knows it, but has done nothing yet."""
-    made.controller.sessions.dropped(broker_id, broker_epoch=made.epoch(broker_id), now_ms=made.now_ms)
-    made.controller.sessions.gone(broker_id, broker_epoch=made.epoch(broker_id))
+    made.controller.sessions.record_disconnect(broker_id, broker_epoch=made.epoch(broker_id), now_ms=made.now_ms)
+    made.controller.sessions.record_exit(broker_id, broker_epoch=made.epoch(broker_id))
 
 
 def fencing(made, broker_id=0):
@@ -291,7 +291,7 @@ def test_elections_and_proposals_beyond_one_entry_are_all_answered():
 
 @pytest.mark.parametrize("limit", [3, 2_000])
 def test_a_scan_for_leaderships_to_move_takes_several_turns(monkeypatch, limit):
-    monkeypatch.setattr("logcluster.core.controller.leaders.LOOKS_PER_TURN_MAX", limit)
+    monkeypatch.setattr("logcluster.core.controller.leaders.SCANNED_PER_TURN_MAX", limit)
     made = bench(changes_max=500, leader_rebalance_interval_ms=200)
     made.do(DrainBroker(broker_id=0, drain=True))
     made.do(DrainBroker(broker_id=0, drain=False))

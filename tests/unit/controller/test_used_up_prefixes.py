@@ -50,7 +50,7 @@ def test_another_quota_counts_with_the_next_heartbeat(bench):
 def test_a_broker_that_has_gone_does_not_count_beside_those_that_lead_after_it(bench):
     set_quota(bench, "logs-", 100)
     bench.beat(0, storage_use={"logs-": 60})
-    bench.controller.sessions.dropped(0, broker_epoch=bench.epoch(0), now_ms=bench.now_ms)
+    bench.controller.sessions.record_disconnect(0, broker_epoch=bench.epoch(0), now_ms=bench.now_ms)
     bench.beat(1, storage_use={"logs-": 60})
     assert exhausted(bench) == ()
     bench.beat(0, storage_use={"logs-": 60})
