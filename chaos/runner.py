@@ -55,7 +55,6 @@ from chaos.report.logged_exceptions import logged_exceptions
 from chaos.report.logged_probes import missed_probes
 from chaos.report.losses import Losses
 from chaos.report.verdicts import VERDICTS, Verdict
-from chaos.report.wording import plural
 from chaos.roles import ROLES
 from chaos.scenario import Clients, Fault, Scenario
 from chaos.security import ROOT, STRANGER, TARGETS as SECURE_TARGETS, Security
@@ -69,6 +68,7 @@ from logcluster.client.client import Client, connect
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
 from logcluster.devcluster.processes import log_tail
 from logcluster.model.errors import LogClusterError
+from logcluster.model.text import count_text, list_text
 
 DRAIN_GRACE_S: Final = 60.0
 PROOF_TIMEOUT_S: Final = 330.0
@@ -370,7 +370,7 @@ class Run:
                 await clients.add(name, kind.workload, options, self.seed * 100 + names.total())
         await self._wait_for_clients(clients)
         planned = scenario.strikes(self.seed)
-        self._progress(f"load for {scenario.duration_s:.0f} s, with {plural(len(planned), 'fault')}")
+        self._progress(f"load for {scenario.duration_s:.0f} s, with {count_text(len(planned), 'fault')}")
         began_s = time.monotonic()
         turns: defaultdict[int | str, asyncio.Lock] = defaultdict(asyncio.Lock)
         async with asyncio.TaskGroup() as strikes:  # whatever ends it, every fault is undone before it is left
@@ -452,7 +452,7 @@ class Run:
         self._note(number, fault, "begin", brokers, "")
         try:
             detail = await kind.begin(active)
-            whom = f" (broker{'s' * (len(brokers) > 1)} {', '.join(map(str, brokers))})" if brokers else ""
+            whom = f" ({list_text('broker', brokers)})" if brokers else ""
             self._progress(f"{fault.kind} {fault.role}{whom}: {detail}")
             await asyncio.sleep(max(0.0, fault.lasts_s - (time.monotonic() - began_s)))
         except (FaultFailed, LogClusterError, OSError) as error:

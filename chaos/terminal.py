@@ -8,8 +8,9 @@ from typing import Final
 
 from chaos.report.losses import Losses
 from chaos.report.verdicts import VERDICTS, Verdict, worst
-from chaos.report.wording import milliseconds, plural
+from chaos.report.wording import milliseconds
 from chaos.runner import Outcome
+from logcluster.model.text import count_text
 
 REASON_LENGTH_MAX: Final = 300
 REASONS_MAX: Final = 8
@@ -63,7 +64,7 @@ def summary_lines(outcomes: Sequence[Outcome]) -> Iterator[str]:
     verdict = worst(outcome.verdict for outcome in outcomes)
     passed = sum(outcome.status == 0 for outcome in outcomes)
     words = VERDICTS[verdict].words
-    yield f"{words}: {passed} of {plural(len(outcomes), 'run')} passed. {ADVICE.get(verdict, '')}".rstrip()
+    yield f"{words}: {passed} of {count_text(len(outcomes), 'run')} passed. {ADVICE.get(verdict, '')}".rstrip()
 
 
 def _loss(outcome: Outcome) -> str:
@@ -81,7 +82,7 @@ def _row(outcome: Outcome) -> str:
 
 def _figures(outcome: Outcome) -> str:
     figures = outcome.figures
-    told = [plural(figures["faults"], "fault")] if "faults" in figures else []
+    told = [count_text(figures["faults"], "fault")] if "faults" in figures else []
     if figures.get("longest_gap_ms"):
         told.append(f"writes stopped for up to {milliseconds(figures['longest_gap_ms'])}")
     if "longest_pause_ms" in figures:

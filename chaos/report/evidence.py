@@ -7,9 +7,10 @@ import dataclasses
 from chaos.report.excerpts import AROUND_NS, Excerpt
 from chaos.report.markup import Safe, tag
 from chaos.report.reading import Run
-from chaos.report.wording import moment, plural, wall_clock
+from chaos.report.wording import moment, wall_clock
 from logcluster.check.checker import rules
 from logcluster.check.report import render_event
+from logcluster.model.text import count_text
 
 
 def anomaly_section(excerpt: Excerpt, run: Run, begin_ns: int) -> Safe:
@@ -55,7 +56,7 @@ def _events(excerpt: Excerpt, run: Run, begin_ns: int) -> list[str]:
         index, _, rest = render_event(dataclasses.replace(event, t_ns=0), excerpt.anomaly).partition(" s  ")
         lines.append(f"{_clocks(event.t_ns, run, begin_ns)}  {index.split()[0]:<7} {rest}")
     if excerpt.events_left_out:
-        lines.append(f"and {plural(excerpt.events_left_out, 'event')} more")
+        lines.append(f"and {count_text(excerpt.events_left_out, 'event')} more")
     return lines
 
 
@@ -66,5 +67,5 @@ def _lines(excerpt: Excerpt, run: Run, begin_ns: int) -> list[str]:
         for line in excerpt.lines
     ]
     if excerpt.lines_left_out:
-        lines.append(f"and {plural(excerpt.lines_left_out, 'line')} more")
+        lines.append(f"and {count_text(excerpt.lines_left_out, 'line')} more")
     return lines

@@ -14,7 +14,8 @@ from chaos.report.gaps import UNEXPLAINED, percentile
 from chaos.report.markup import Safe, number_cell, table, tag
 from chaos.report.page import document
 from chaos.report.verdicts import VERDICTS
-from chaos.report.wording import count, duration, milliseconds, percent, plural
+from chaos.report.wording import count, duration, milliseconds, percent
+from logcluster.model.text import count_text
 
 _MOODS: dict[str, str] = {verdict: meaning.mood for verdict, meaning in VERDICTS.items()}
 _WORDS: dict[str, str] = {verdict: meaning.words.lower() for verdict, meaning in VERDICTS.items()}
@@ -85,7 +86,7 @@ def render_index(entries: Sequence[Entry]) -> str:
         tag("h2", "Write gaps across all runs"),
         *_gaps(entries),
     ]
-    return document(f"{plural(len(entries), 'run')}, {len(failed)} not passed", sections)
+    return document(f"{count_text(len(entries), 'run')}, {len(failed)} not passed", sections)
 
 
 def _banner(entries: Sequence[Entry], failed: Sequence[Entry]) -> Safe:
@@ -109,10 +110,10 @@ def _banner(entries: Sequence[Entry], failed: Sequence[Entry]) -> Safe:
     return tag(
         "div",
         tag("div", "All passed" if mood == "fine" else "Not all passed", class_="verdict"),
-        tag("h1", f"{plural(len(entries), 'run')}: {told or 'none'}"),
+        tag("h1", f"{count_text(len(entries), 'run')}: {told or 'none'}"),
         tag(
             "p",
-            f"{duration(length_ms * 1_000_000)} of runs, {plural(acked, 'acknowledged write')}. ",
+            f"{duration(length_ms * 1_000_000)} of runs, {count_text(acked, 'acknowledged write')}. ",
             f"Anomalies: {harm or 'none'}.",
         ),
         class_=f"banner {mood}",

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from chaos.report.verdicts import Verdict
-from chaos.report.wording import count, plural
+from chaos.report.wording import count
+from logcluster.model.text import count_text
 
 WRITE: Final = "acknowledged write"
 MESSAGE: Final = "confirmed message"
@@ -77,17 +78,19 @@ class Losses:
 
     def sentence(self, *, is_expected: bool = False) -> str:
         """The answer to "was anything lost?"."""
-        promised = " and ".join(plural(number, what) for what, number in self.promised.items())
+        promised = " and ".join(count_text(number, what) for what, number in self.promised.items())
         if self.lost:
             return f"{'Lost on purpose' if is_expected else 'Lost'}: at least {self._lost_shares()}."
         if self.is_certain:
-            return f"Nothing was lost: all {promised or plural(0, WRITE)} are accounted for."
+            return f"Nothing was lost: all {promised or count_text(0, WRITE)} are accounted for."
         if promised:
             return f"No loss was found among {promised}, but the check is incomplete."
         return "Nothing was checked."
 
     def _lost_shares(self) -> str:
         return " and ".join(
-            f"{count(number)} of {plural(self.promised[what], what)}" if self.promised[what] else plural(number, what)
+            f"{count(number)} of {count_text(self.promised[what], what)}"
+            if self.promised[what]
+            else count_text(number, what)
             for what, number in self.lost.items()
         )

@@ -20,9 +20,10 @@ from chaos.report.tables import client_section, fault_section, gap_section, part
 from chaos.report.tiles import Tile, tiles_of
 from chaos.report.timeline import timeline
 from chaos.report.verdicts import VERDICTS, Verdict
-from chaos.report.wording import count, duration, plural, wall_date
+from chaos.report.wording import count, duration, wall_date
 from logcluster.check.history import Event
 from logcluster.check.registry import Anomaly
+from logcluster.model.text import count_text
 
 _STYLE = Path(__file__).with_name("page.css")
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'"
@@ -112,7 +113,7 @@ def _facts(parts: PageParts) -> Safe:
     length = duration(figures.scale.end_ns - figures.scale.begin_ns)
     began = "unknown" if run.begin_wall_ns is None else f"{wall_date(run.begin_wall_ns)}, {length}"
     pairs = [
-        ("Target", f"{run.target}, {plural(len(run.brokers), 'broker')}" if run.brokers else run.target),
+        ("Target", f"{run.target}, {count_text(len(run.brokers), 'broker')}" if run.brokers else run.target),
         ("Seed", run.seed),
         ("Started", began),
         ("Machine", run.machine),
@@ -154,7 +155,7 @@ def _anomalies(parts: PageParts) -> Iterator[Safe]:
     if left_out > 0:
         yield tag(
             "p",
-            f"Not shown: {plural(left_out, 'more anomaly', 'more anomalies')}. The counts in result.json "
+            f"Not shown: {count_text(left_out, 'more anomaly', 'more anomalies')}. The counts in result.json "
             "include all of them.",
         )
 

@@ -48,10 +48,11 @@ from chaos.report.page import PageParts, render_page
 from chaos.report.plots import draw_plots
 from chaos.report.reading import Bounds, Record, read_events, read_record
 from chaos.report.verdicts import VERDICTS, Verdict, worst
-from chaos.report.wording import milliseconds, percent, plural
+from chaos.report.wording import milliseconds, percent
 from logcluster.check.checker import rules
 from logcluster.check.registry import Anomaly
 from logcluster.check.report import Report
+from logcluster.model.text import count_text
 
 ANOMALIES_SHOWN_MAX = 40
 
@@ -164,7 +165,7 @@ def judge(
     record: Record, figures: Figures, counts: Mapping[str, int], missed_limits: Sequence[str]
 ) -> tuple[Verdict, list[str]]:
     """The verdict and every reason for it. A broken guarantee outweighs everything: it is real however the run went."""
-    named = [f"{plural(count, 'anomaly', 'anomalies')} {name}" for name, count in counts.items()]
+    named = [f"{count_text(count, 'anomaly', 'anomalies')} {name}" for name, count in counts.items()]
     doubts = [*_doubts(record, figures), *_missing_evidence(record)]
     if expected := set(record.run.expected_anomalies):
         defect = f"the safeguard {' and '.join(record.run.ablations)} was disabled on purpose"
@@ -191,10 +192,10 @@ def _doubts(record: Record, figures: Figures) -> Iterator[str]:
     done = sum(fault.status == "done" for fault in record.faults)
     planned = record.run.fault_count or len(record.faults)
     if planned and not done:
-        yield f"{plural(planned, 'fault')} planned, but none injected"
+        yield f"{count_text(planned, 'fault')} planned, but none injected"
     acked, acked_min = sum(figures.writes_ok), record.run.bounds.acked_records_min
     if acked < acked_min:
-        yield f"{plural(acked, 'write')} acknowledged, but a valid run needs at least {acked_min}"
+        yield f"{count_text(acked, 'write')} acknowledged, but a valid run needs at least {acked_min}"
     if figures.events and not figures.is_drained:
         yield "the final read is missing or incomplete, so lost writes cannot be detected"
     if record.run.bounds.availability_min is not None and not figures.availabilities:
@@ -205,7 +206,8 @@ def _missing_evidence(record: Record) -> Iterator[str]:
     bounds, done = record.run.bounds, done_by_kind(record.faults)
     for kind, count_min in bounds.faults_min.items():
         if done.get(kind, 0) < count_min:
-            yield f"{plural(done.get(kind, 0), 'fault')} of the kind {kind}, but a valid run needs at least {count_min}"
+            faults = count_text(done.get(kind, 0), "fault")
+            yield f"{faults} of the kind {kind}, but a valid run needs at least {count_min}"
     if bounds.memory_growth_mib_max and not any(trend.is_one_process for trend in record.memory):
         yield "the scenario has a memory bound, but no broker process was measured for long enough"
     if bounds.keeps_leaders and not record.states.partitions:
@@ -222,7 +224,7 @@ def _leader_changes(record: Record) -> Iterator[str]:
         if any(t_ns >= since_ns for t_ns in history.leader_changes_ns)
     ]
     if changed:
-        yield f"the leader epoch of {plural(len(changed), 'partition')} changed: {', '.join(changed)}"
+        yield f"the leader epoch of {count_text(len(changed), 'partition')} changed: {', '.join(changed)}"
 
 
 def _memory_growth(record: Record) -> Iterator[str]:
@@ -241,7 +243,7 @@ def _missed_bounds(bounds: Bounds, figures: Figures) -> Iterator[str]:
         if below:
             rate, key = min(below)
             yield (
-                f"{len(below)} of {plural(len(probed), 'partition')} were available for less than "
+                f"{len(below)} of {count_text(len(probed), 'partition')} were available for less than "
                 f"{percent(bounds.availability_min)} of seconds, worst {key} with {percent(rate)}"
             )
     if bounds.pause_ms_max is not None and figures.pauses and figures.pauses[0].length_ms > bounds.pause_ms_max:

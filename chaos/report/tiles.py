@@ -10,8 +10,9 @@ from chaos.report.facts import done_by_kind
 from chaos.report.gaps import UNEXPLAINED
 from chaos.report.losses import WRITE, Losses, verdict_of
 from chaos.report.reading import Record
-from chaos.report.wording import count, milliseconds, percent, plural
+from chaos.report.wording import count, milliseconds, percent
 from logcluster.check import message_checks, mqtt_checks, queue_checks, sqs_checks
+from logcluster.model.text import count_text
 
 QUEUE_RULES = tuple(name for check in queue_checks.CHECKS for name in check.rules)
 MESSAGE_RULES = tuple(
@@ -62,7 +63,7 @@ def _jobs(group: str, jobs: Mapping[str, int], counts: Mapping[str, int]) -> Til
     wrong = tuple(f"{name}: {count(counts[name])}" for name in QUEUE_RULES if name in counts)
     lines = (
         f"{count(jobs['accepted'])} accepted, {count(jobs['given_up'])} given up",
-        f"{plural(jobs['jobs'], 'job')} in {count(jobs['deliveries'])} deliveries",
+        f"{count_text(jobs['jobs'], 'job')} in {count(jobs['deliveries'])} deliveries",
     )
     mood = "harm" if wrong else "fine"
     return Tile(f"Did each job of {group} have exactly one outcome?", "No" if wrong else "Yes", (*wrong, *lines), mood)
@@ -77,10 +78,12 @@ def _done(record: Record, figures: Figures) -> Tile:
         lines.append(
             ", ".join(f"{number} {word}" for number, word in ((skipped, "skipped"), (failed, "failed")) if number)
         )
-    lines.append(f"{plural(figures.leader_changes, 'new leader')}, {plural(sum(figures.writes_ok), 'acked write')}")
+    lines.append(
+        f"{count_text(figures.leader_changes, 'new leader')}, {count_text(sum(figures.writes_ok), 'acked write')}"
+    )
     return Tile(
         "Which faults were injected?",
-        plural(sum(done.values()), "fault"),
+        count_text(sum(done.values()), "fault"),
         tuple(lines),
         "" if done and not failed else "doubt",
     )

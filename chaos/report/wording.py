@@ -67,11 +67,6 @@ def count(number: int) -> str:
     return f"{number:,}"
 
 
-def plural(number: int, singular: str, several: str = "") -> str:
-    """`1 write`, `2 writes`."""
-    return f"{count(number)} {singular if number == 1 else several or singular + 's'}"
-
-
 def duration(length_ns: int) -> str:
     """Of a run: `45 s`, `2 min 5 s`, `2 h 10 min`."""
     seconds = length_ns // 1_000_000_000

@@ -11,8 +11,8 @@ from typing import Annotated, Final
 
 import typer
 
-from logcluster.apps.apply.document import InvalidValueError, Problem
-from logcluster.apps.apply.reading import FileFormat, decode, read_documents
+from logcluster.apps.apply.document import Problem
+from logcluster.apps.apply.reading import FileFormat, read_documents
 from logcluster.cli.command import CommandFailed, command, exit_code_of
 from logcluster.cli.connection import CONNECT_TIMEOUT_MS, bootstrap_of, open_client
 from logcluster.cli.failures import failure_of
@@ -22,6 +22,7 @@ from logcluster.cli.output import note, print_json, progress
 from logcluster.cli.passwords import FILE_BYTES_MAX as PASSWORD_BYTES_MAX, STANDARD_INPUT
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import AuthenticationFailed, LogClusterError, Overloaded, UnavailableError
+from logcluster.model.text import decode_text
 from logcluster.runtime.clock import SystemClock
 
 LOGIN_PAUSE_MS: Final = 5_000
@@ -151,10 +152,10 @@ def read_password(directory: Path, key: str, source: str) -> str:
         path = directory / source
         try:
             with path.open("rb") as file:
-                text, where = decode(file.read(PASSWORD_BYTES_MAX)), str(path)
+                text, where = decode_text(file.read(PASSWORD_BYTES_MAX)), str(path)
         except OSError as error:
             raise failure_of(error) from error
-        except InvalidValueError, ValueError:
+        except ValueError:
             raise CommandFailed(f"{path} is not a text file", hint="save the password as UTF-8") from None
     password = text.partition("\n")[0].rstrip("\r")
     if not password:

@@ -20,6 +20,7 @@ from logcluster.cli.output import note, print_json
 from logcluster.cli.terminal import echo
 from logcluster.core.rights.wording import rule_text
 from logcluster.model.rights import ANY, Acl, QuotaKey
+from logcluster.model.text import count_text
 
 _NOUNS: Final = {
     Kind.TOPICS: "topic",
@@ -53,7 +54,7 @@ class Report:
                 note(f"{self.file}{'' if line is None else f':{line}'}: {message}")
                 if hint:
                     note(f"    {hint}")
-        return CommandFailed(f"{self.file} has {_count(len(found), 'problem')}; nothing was changed")
+        return CommandFailed(f"{self.file} has {count_text(len(found), 'problem')}; nothing was changed")
 
     def show(self, plan: Plan, execution: Execution) -> None:
         """Print the changes with their outcomes, and what the cluster has beyond the file."""
@@ -89,7 +90,7 @@ class Report:
             rest = (
                 f"{counts[status]} {_REMARKS[status].lower()}" for status in sorted(counts.keys() & _REMARKS.keys())
             )
-            return f"{counts['applied']} of {_count(len(statuses), 'change')} applied, {', '.join(rest)}"
+            return f"{counts['applied']} of {count_text(len(statuses), 'change')} applied, {', '.join(rest)}"
         actions: Counter[str] = Counter(action for _, _, action in {(c.kind, c.subject, c.action) for c in statuses})
         if self.dry_run:
             return f"dry run: {', '.join(f'{actions[action]} to {action}' for action in _MARKS)}"
@@ -106,12 +107,8 @@ class Report:
         nouns = _NOUNS | {Kind.AMQP: "AMQP definition"}
         counts = Counter("setting" if e.field else nouns[e.kind] for e in plan.kept if e.protection is None)
         if counts:
-            listed = ", ".join(_count(count, noun) for noun, count in counts.items())
+            listed = ", ".join(count_text(count, noun) for noun, count in counts.items())
             yield f"note: not in the file, and kept: {listed}; add `--prune --dry-run` to list them"
-
-
-def _count(count: int, noun: str) -> str:
-    return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
 def _entity(key: QuotaKey) -> dict[str, str | None]:

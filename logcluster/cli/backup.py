@@ -11,14 +11,15 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import open_client
 from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_json, print_table, progress, require_yes
 from logcluster.cli.positions import say_local_day, time_ms
 from logcluster.cli.values import duration_ms, settings_map
-from logcluster.overview.text import bytes_text, span_text
+from logcluster.model.text import count_text, format_size
+from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
     from logcluster.apps.backup import BackupStatus, Progress
@@ -78,7 +79,7 @@ async def create(
     done(
         settings,
         asdict(facts),
-        f"created {kind} {facts.backup_id}: {contents}; wrote {bytes_text(facts.written_bytes)}",
+        f"created {kind} {facts.backup_id}: {contents}; wrote {format_size(facts.written_bytes)}",
     )
 
 
@@ -259,7 +260,7 @@ async def prune(
         settings,
         {**asdict(result), "dry_run": dry_run},
         f"{'would delete' if dry_run else 'deleted'} {count_text(len(result.deleted), 'backup')} and "
-        f"{bytes_text(result.freed_bytes)}, keeping {len(result.kept)}",
+        f"{format_size(result.freed_bytes)}, keeping {len(result.kept)}",
     )
 
 
@@ -298,7 +299,7 @@ def _showing_progress(title: str) -> Iterator[OnProgress]:
     with progress(title, total=100, unit="%") as line:
 
         def show(step: Progress) -> None:
-            line.update(int(step.fraction * 100), text=f"{_STAGES[step.stage]}, {bytes_text(step.size_bytes)}")
+            line.update(int(step.fraction * 100), text=f"{_STAGES[step.stage]}, {format_size(step.size_bytes)}")
 
         yield show
         line.update(100)
@@ -311,7 +312,7 @@ def warn(warnings: Sequence[str]) -> None:
 
 
 def _contents(topic_count: int, size_bytes: int, counts: Mapping[str, int]) -> str:
-    return ", ".join([count_text(topic_count, "topic"), bytes_text(size_bytes), *count_texts(counts)])
+    return ", ".join([count_text(topic_count, "topic"), format_size(size_bytes), *count_texts(counts)])
 
 
 def count_texts(counts: Mapping[str, int]) -> list[str]:
@@ -342,8 +343,8 @@ def _print(settings: Settings, statuses: Sequence[BackupStatus], good_state: str
                 "age": span_text(max(0, now_ms - facts.time_ms)),
                 "scope": " -".join([",".join(facts.selected_topics or ["cluster"]), *facts.excluded_patterns]),
                 "topics": len(facts.topics),
-                "size": bytes_text(facts.size_bytes),
-                "added": bytes_text(facts.written_bytes),
+                "size": format_size(facts.size_bytes),
+                "added": format_size(facts.written_bytes),
             }
         rows.append(row)
     if settings.is_json:

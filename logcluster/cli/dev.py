@@ -33,6 +33,7 @@ from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_json, print_rows, progress
 from logcluster.cli.terminal import echo
 from logcluster.client.profiles.settings import BOOTSTRAP_DEFAULT
+from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
     from logcluster.devcluster.state import DevCluster
@@ -328,7 +329,7 @@ async def _report_up(
             }
         )
         return
-    echo(f"{len(rows)} broker{'s' if len(rows) > 1 else ''} up in {ready_ms / 1000:.1f} s")
+    echo(f"{count_text(len(rows), 'broker')} up in {ready_ms / 1000:.1f} s")
     for row in rows:
         echo(f"  {_broker_line(row)}")
     echo(f"  bootstrap {cluster.bootstrap_servers}")
@@ -563,9 +564,7 @@ async def down(
         "purged": purge,
         "directory": str(cluster.directory),
     }
-    what = f"stopped {count} broker{'' if count == 1 else 's'}" + (
-        f", of which {len(killed)} had to be killed" if killed else ""
-    )
+    what = f"stopped {count_text(count, 'broker')}" + (f", of which {len(killed)} had to be killed" if killed else "")
     rest = (
         "deleted the data"
         if purge

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import registry_url_of
 from logcluster.cli.global_options import Settings
@@ -21,6 +20,7 @@ from logcluster.cli.schema_files import read_export, read_schema
 from logcluster.cli.terminal import echo, echo_json
 from logcluster.client.profiles.settings import REGISTRY_URL_DEFAULT
 from logcluster.model.errors import RequestTimedOut
+from logcluster.model.text import count_text
 from logcluster.schemas.errors import RegistryRefused, SchemaNotFound
 
 if TYPE_CHECKING:

@@ -12,6 +12,7 @@ import typer
 
 from logcluster.cli.failures import CommandFailed, ExitCode
 from logcluster.model.limits import MIB
+from logcluster.model.text import decode_text
 
 if TYPE_CHECKING:
     from logcluster.schemas.descriptions import Reference, Schema
@@ -27,9 +28,6 @@ _REFERENCE: Final = re.compile(r"(?P<name>.+)=(?P<subject>[^=]+):(?P<version>[1-
 
 def read_text(file: str, size_bytes_max: int) -> str:
     """The text of a file or of standard input, without a byte order mark and with line feeds as line ends."""
-    from logcluster.apps.apply.document import InvalidValueError
-    from logcluster.apps.apply.reading import decode
-
     if file == STANDARD_INPUT:
         data = sys.stdin.buffer.read(size_bytes_max + 1)
     else:
@@ -38,8 +36,8 @@ def read_text(file: str, size_bytes_max: int) -> str:
     if len(data) > size_bytes_max:
         raise CommandFailed(f"{_name(file)} is larger than {size_bytes_max // MIB:,} MiB")
     try:
-        text = decode(data)
-    except InvalidValueError:
+        text = decode_text(data)
+    except UnicodeDecodeError:
         raise CommandFailed(f"{_name(file)} is not UTF-8 or UTF-16 text", hint="save it as UTF-8") from None
     if not text.strip():
         raise CommandFailed(f"{_name(file)} is empty")

@@ -1,34 +1,18 @@
 """Reads a TOML file in any Unicode encoding, and reports errors with their line and likely cause.
 
-A byte order mark or the position of NUL bytes identifies the encoding. A legacy code page cannot be identified, so such
-a file is rejected: a wrong guess would silently change names.
+A file in a legacy code page is rejected, because a wrong guess would silently change names.
 """
 
 from __future__ import annotations
 
-import codecs
 import re
 import tomllib
 from pathlib import Path
 from typing import Any, Final
 
 from logcluster.model.errors import InvalidConfig
+from logcluster.model.text import decode_text
 
-_MARKS: Final = (
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
-"""Longer marks come first, because the UTF-32 LE mark starts with the UTF-16 LE mark."""
-_ZEROS: Final = (
-    (b"[^\0]\0\0\0", "utf-32-le"),
-    (b"\0\0\0[^\0]", "utf-32-be"),
-    (b"[^\0]\0", "utf-16-le"),
-    (b"\0[^\0]", "utf-16-be"),
-)
-"""The positions of the NUL bytes in the first character, which is ASCII in every valid TOML file."""
 _LOOK_ALIKES: Final = {
     **dict.fromkeys("“”„‟«»", ("a typographic quotation mark", 'replace it with a straight quotation mark: "')),
     **dict.fromkeys("‘’‚‛", ("a typographic quotation mark", "replace it with a straight quotation mark: '")),
@@ -52,7 +36,7 @@ def read_toml(path: Path, *, named_by: str = "--config or LOGCLUSTER_CONFIG") ->
         data = path.read_bytes()
     except OSError as error:
         raise InvalidConfig(f"cannot read {path}: {error.strerror}", hint=f"check the path in {named_by}") from error
-    text = _decoded(path, data).replace("\r\n", "\n").replace("\r", "\n")
+    text = _decoded(path, data)
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
@@ -60,30 +44,20 @@ def read_toml(path: Path, *, named_by: str = "--config or LOGCLUSTER_CONFIG") ->
 
 
 def _decoded(path: Path, data: bytes) -> str:
-    encoding = next((name for mark, name in _MARKS if data.startswith(mark)), None)
-    if encoding is None:
-        encoding = next((name for pattern, name in _ZEROS if re.match(pattern, data, re.DOTALL)), "utf-8")
-    try:
-        text = data.decode(encoding)
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        if encoding != "utf-8":
-            raise InvalidConfig(
-                f"{path} starts as {encoding.upper()}, but line {line} is not valid in that encoding",
-                hint="save the file as UTF-8",
-            ) from error
+    before, nul, _ = decode_text(data, "replace").partition("\0")
+    if nul:
         raise InvalidConfig(
-            f"{path} is not UTF-8: line {line} contains the byte 0x{data[error.start]:02x}, which suggests a legacy "
-            "code page",
-            hint="save the file as UTF-8; to convert from Windows-1252, use iconv -f WINDOWS-1252 -t UTF-8",
-        ) from error
-    if "\0" in text:
-        line = text.count("\n", 0, text.index("\0")) + 1
-        raise InvalidConfig(
-            f"{path} contains NUL bytes in line {line}, which can be the result of a power failure",
+            f"{path} contains NUL bytes in line {before.count('\n') + 1}, which can be the result of a power failure",
             hint="recreate the file, or restore it from a backup",
         )
-    return text
+    try:
+        return decode_text(data)
+    except UnicodeDecodeError as error:
+        line, byte = error.object.count(b"\n", 0, error.start) + 1, error.object[error.start]
+        raise InvalidConfig(
+            f"{path} is not valid {error.encoding.upper()}: line {line} contains the byte 0x{byte:02x}",
+            hint="save the file as UTF-8; to convert from Windows-1252, use iconv -f WINDOWS-1252 -t UTF-8",
+        ) from error
 
 
 def _hint(text: str, message: str) -> str:

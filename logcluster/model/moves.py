@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection
 from dataclasses import dataclass
 from enum import Enum
+
+from logcluster.model.text import list_text
 
 
 class MoveOrigin(Enum):
@@ -51,6 +53,6 @@ class PartitionMove:
         return self.original + self.adding
 
 
-def name_brokers(broker_ids: Sequence[int]) -> str:
+def name_brokers(broker_ids: Collection[int]) -> str:
     """`broker 1` or `brokers 1, 2`, for messages."""
-    return f"broker{'' if len(broker_ids) == 1 else 's'} {', '.join(map(str, broker_ids))}"
+    return list_text("broker", broker_ids)

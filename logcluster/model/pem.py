@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 from typing import Final
+
+from logcluster.model.text import decode_text
 
 _BLOCK: Final = re.compile(rb"(-----BEGIN ([A-Z0-9 ]+)-----)((?:(?!-----).)*)(-----END \2-----)", re.DOTALL)
 _LINE_LENGTH: Final = 64
@@ -15,9 +16,7 @@ def normalised_pem(content: bytes) -> bytes:
 
     A file with an incomplete block is only decoded, so that the library refuses it instead of using a part.
     """
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):  # Windows PowerShell's `>`
-        content = content.decode("utf-16", "replace").encode()
-    content = content.replace(codecs.BOM_UTF8, b"")
+    content = decode_text(content, "replace").replace("\ufeff", "").encode()  # concatenated files have several marks
     blocks = _BLOCK.findall(content)
     if len(blocks) != content.count(b"-----BEGIN "):
         return content

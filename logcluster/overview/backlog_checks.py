@@ -11,7 +11,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from logcluster.model.errors import LogClusterError, QueueNotFound
-from logcluster.overview.cluster_checks import NOT_CHECKED, Check, count, names, passed, warned
+from logcluster.model.text import count_text
+from logcluster.overview.cluster_checks import NOT_CHECKED, Check, names, passed, warned
 from logcluster.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 from logcluster.overview.refresh import CONCURRENT_REQUESTS
 from logcluster.overview.settings_checks import ask_settings, node_settings
@@ -53,13 +54,13 @@ def undecided(found: Sequence[PreparedFacts], now_ms: int) -> list[Check]:
         facts for facts in found if facts.next_question_ms is None or now_ms - facts.prepared_ms > UNDECIDED_MS_MAX
     ]
     if not waiting:
-        return [passed(name, "", f"{count(len(found), 'transaction')} prepared, none for over an hour")]
+        return [passed(name, "", f"{count_text(len(found), 'transaction')} prepared, none for over an hour")]
     shown = names([f"{facts.token} ({span_text(now_ms - facts.prepared_ms)})" for facts in waiting])
     step = (
         "check whether each database transaction has committed, then run `logcluster txn commit TOKEN` or "
         "`logcluster txn abort TOKEN`"
     )
-    return [warned(name, "", f"{count(len(waiting), 'prepared transaction')} without a decision: {shown}", step)]
+    return [warned(name, "", f"{count_text(len(waiting), 'prepared transaction')} without a decision: {shown}", step)]
 
 
 async def _queues(client: Client) -> list[QueueFacts]:
@@ -101,8 +102,8 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
         for facts in found
         for item in facts.blocked
     ]
-    alone = [f"{facts.title} ({count(facts.depth, 'record')})" for facts in found if facts.lacks_workers]
-    total = count(len(found), "queue")
+    alone = [f"{facts.title} ({count_text(facts.depth, 'record')})" for facts in found if facts.lacks_workers]
+    total = count_text(len(found), "queue")
     results = [
         passed("queues-blocked", "", f"none of {total}"),
         passed("queues-without-workers", "", f"none of {total}"),
@@ -113,7 +114,7 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
             "inspect it with `logcluster queue peek GROUP TOPIC`, then run `logcluster queue retry`, `drop` or "
             "`dead-letter`"
         )
-        found_text = f"{count(len(blocked), 'partition')} blocked by a failed record: {names(blocked)}"
+        found_text = f"{count_text(len(blocked), 'partition')} blocked by a failed record: {names(blocked)}"
         results[0] = warned("queues-blocked", "", found_text, step)
     if alone:
         step = "start their consumers, or run `logcluster queue delete QUEUE` if one is no longer used"
@@ -130,7 +131,7 @@ def queues(found: Sequence[QueueFacts], now_ms: int) -> list[Check]:
         results.append(warned("queues-unknown", "", f"the state is unknown: {names(unknown)}", step))
     for facts in found:
         if texts := long_delivery_texts(facts):
-            more = f" (and jobs in {count(len(texts) - 1, 'other partition')})" if texts[1:] else ""
+            more = f" (and jobs in {count_text(len(texts) - 1, 'other partition')})" if texts[1:] else ""
             results.append(warned("queues-long-jobs", facts.group, texts[0] + more, long_delivery_hint(facts)))
     return results + [
         warned("queues-log-pinned", stall.group, f"in {stall.topic}-{stall.partition}, {stall.message}", stall.hint)

@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from logcluster.model.balance import BalanceStatus, BlockCause, BlockedPartition
-from logcluster.overview.cluster_checks import Check, count, names, passed, warned
+from logcluster.model.text import count_text
+from logcluster.overview.cluster_checks import Check, names, passed, warned
 
 CAUSES: Final = {
     BlockCause.TOO_FEW_BROKERS: "too few brokers would remain for the replication factor",
@@ -55,7 +56,7 @@ def balance(status: BalanceStatus) -> Check:
     """Check that decommissions, rebalances and automatic moves are advancing."""
     name, leaving = "balancing", [one for one in status.decommissions if not one.is_complete]
     if status.blocked:
-        found = f"{count(status.blocked_count, 'replica')} cannot move: {describe_blocked(status.blocked)}"
+        found = f"{count_text(status.blocked_count, 'replica')} cannot move: {describe_blocked(status.blocked)}"
         return warned(name, "", found, remedies(status.blocked))
     if status.paused:
         command = "broker decommission ID" if "decommission" in status.paused else "cluster rebalance"
@@ -63,6 +64,6 @@ def balance(status: BalanceStatus) -> Check:
     if waiting := next((one for one in leaving if one.waiting_for), None):
         found = f"the decommission of broker {waiting.broker_id} waits for {waiting.waiting_for}"
         return warned(name, "", found, "see `logcluster cluster quorum describe` and `logcluster partition moves`")
-    work = [f"decommissioning broker {one.broker_id} ({count(one.replicas, 'replica')} left)" for one in leaving]
+    work = [f"decommissioning broker {one.broker_id} ({count_text(one.replicas, 'replica')} left)" for one in leaving]
     work += ["rebalancing"] * status.is_rebalancing
-    return passed(name, "", ", ".join(work) or f"{count(status.moves_running, 'automatic move')} in progress")
+    return passed(name, "", ", ".join(work) or f"{count_text(status.moves_running, 'automatic move')} in progress")

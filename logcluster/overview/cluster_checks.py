@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
+from logcluster.model.text import count_text
 from logcluster.overview.text import election_obstacle
 
 if TYPE_CHECKING:
@@ -130,7 +131,7 @@ def cluster_ids(found: Mapping[str, str]) -> Check:
     for who, cluster_id in found.items():
         by_id.setdefault(cluster_id, []).append(who)
     if len(by_id) == 1 and "" not in by_id:
-        return passed(name, "", f"{next(iter(by_id))}, in {count(len(found), 'response')}")
+        return passed(name, "", f"{next(iter(by_id))}, in {count_text(len(found), 'response')}")
     summary = "; ".join(f"{cluster_id or 'none yet'}: {names(who)}" for cluster_id, who in sorted(by_id.items()))
     if "" in by_id and len(by_id) <= 2:
         return warned(
@@ -176,10 +177,10 @@ def quorum(before: QuorumFacts | None, now: QuorumFacts, unreachable: Mapping[in
             step += f"; if it runs on another disk, `logcluster cluster quorum replace {voter.node_id}` shows the cause"
             results.append(failed("quorum-voter", subject, heard, step))
         elif voter.match_index < committed_before and voter.match_index <= then.match_index:
-            found = f"not replicating: stuck {count(behind, 'entry', 'entries')} behind"
+            found = f"not replicating: stuck {count_text(behind, 'entry', 'entries')} behind"
             results.append(failed("quorum-voter", subject, f"{found}; {problem}" if problem else found, step))
         elif voter.match_index < committed_before:
-            found = f"catching up, {count(behind, 'entry', 'entries')} behind"
+            found = f"catching up, {count_text(behind, 'entry', 'entries')} behind"
             results.append(
                 warned("quorum-voter", subject, found, "it should catch up automatically; run the check again")
             )
@@ -288,7 +289,7 @@ def moves(found: Sequence[MoveFacts]) -> Check:
     name = "partition-moves"
     stalled = [f"{move.topic}-{move.partition} ({move.stall_reason})" for move in found if move.stall_reason]
     if not stalled:
-        return passed(name, "", f"{count(len(found), 'move')} in progress, none stalled")
+        return passed(name, "", f"{count_text(len(found), 'move')} in progress, none stalled")
     step = "remove the cause, or raise the throttle or cancel the moves with `logcluster partition moves`"
     return warned(name, "", f"{len(stalled)} of {len(found)} stalled: {names(stalled)}", step)
 
@@ -329,7 +330,7 @@ def voters_apart(quorum: QuorumFacts, brokers: Iterable[BrokerFacts]) -> Check:
             found = f"{machine} has {len(voters)} of {len(quorum.voters)} voters: {names(voters)}"
             step = "add a voter on another machine with `logcluster cluster quorum add ID`, then remove one of these"
             return warned(name, "", found, step)
-    return passed(name, "", f"{count(len(quorum.voters), 'voter')} on {count(len(by_machine), 'machine')}")
+    return passed(name, "", f"{count_text(len(quorum.voters), 'voter')} on {count_text(len(by_machine), 'machine')}")
 
 
 def transactions(found: Sequence[TransactionFacts]) -> Check:
@@ -343,7 +344,7 @@ def transactions(found: Sequence[TransactionFacts]) -> Check:
         facts for facts in found if facts.open_ms is not None and facts.open_ms > facts.timeout_ms + OVERDUE_MS_MAX
     ]
     if not hanging:
-        return passed(name, "", f"{count(len(found), 'transaction')} open, none for longer than its timeout")
+        return passed(name, "", f"{count_text(len(found), 'transaction')} open, none for longer than its timeout")
     shown = []
     for facts in sorted(hanging, key=lambda facts: facts.open_ms or 0, reverse=True):
         missing = [str(partition) for partition in facts.partitions] + [f"group {group}" for group in facts.groups]
@@ -380,8 +381,3 @@ def names(values: Sequence[str]) -> str:
     """The first few, and how many more."""
     left = len(values) - NAMES_SHOWN_MAX
     return ", ".join(values[:NAMES_SHOWN_MAX]) + (f" and {left} more" if left > 0 else "")
-
-
-def count(number: int, noun: str, plural: str = "") -> str:
-    """A number and what it counts."""
-    return f"{number} {noun if number == 1 else plural or noun + 's'}"

@@ -1,4 +1,4 @@
-"""Short names of members, sets of partitions and counts, which the command line and the console share."""
+"""Short names of members and sets of partitions, which the command line and the console share."""
 
 from __future__ import annotations
 
@@ -12,11 +12,6 @@ if TYPE_CHECKING:
 _MEMBER_ID_LETTERS: Final = 8
 _NAMED_MEMBER_ID: Final = re.compile(r"(.+)-([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})")
 _STREAM_MEMBER_ID: Final = re.compile(r"subscribe-[0-9a-f]{12}-([0-9a-f]{12})")
-
-
-def count_text(count: int, word: str) -> str:
-    """A number of things: `1 member`, `2,000 records`."""
-    return f"{count:,} {word}{'' if count == 1 else 's'}"
 
 
 def partitions_text(partitions: Iterable[tuple[str, int]]) -> str:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from logcluster.model.sizes import format_size
+from logcluster.model.text import count_text, format_size, list_text
 from logcluster.overview import backlog_checks, cluster_checks
 from logcluster.overview.balance_checks import balance
-from logcluster.overview.cluster_checks import NOT_CHECKED, Check, Status, count, failed, passed, warned
+from logcluster.overview.cluster_checks import NOT_CHECKED, Check, Status, failed, passed, warned
 from logcluster.overview.coordinators import qualify_partial
 from logcluster.overview.refresh import is_denial
 from logcluster.overview.scraped_metrics import NODE_OPEN, TIERING_PROBLEMS
@@ -103,9 +103,7 @@ def _anonymous_access(now: Snapshot) -> list[Check]:
     ids = [str(key) for key, one in sorted(now.brokers.items()) if one.metrics and one.metrics.total(NODE_OPEN)]
     if not ids:
         return []
-    found = (
-        f"other machines can use the cluster without credentials, at broker{'s' if ids[1:] else ''} {', '.join(ids)}"
-    )
+    found = f"other machines can use the cluster without credentials, at {list_text('broker', ids)}"
     return [warned("anonymous-access", "", found, "`logcluster doctor` shows what they may do, and how to close it")]
 
 
@@ -120,11 +118,11 @@ def broker_resources(broker: BrokerRow, *, is_known_full: bool) -> list[Check]:
         step = "check the kernel log (dmesg), repair or replace the disk, and restart the broker"
         checks.append(failed("broker-disk", subject, "its log directory has failed", step))
     if broker.replicas_failed:
-        found = f"the log of {count(broker.replicas_failed, 'replica')} is damaged"
+        found = f"the log of {count_text(broker.replicas_failed, 'replica')} is damaged"
         step = f"`logcluster broker describe {broker.broker_id}` lists the replicas; the broker's log has the cause"
         checks.append(failed("broker-logs", subject, found, step))
     if broker.replicas_refusing:
-        found = f"has committed records that the leader lacks, in {count(broker.replicas_refusing, 'partition')}"
+        found = f"has committed records that the leader lacks, in {count_text(broker.replicas_refusing, 'partition')}"
         step = "find `truncation_refused` in the broker's log, and see the runbook LogClusterReplicaRefusesLeader"
         checks.append(failed("broker-logs", subject, found, step))
     free, size = broker.disk_free_bytes, broker.disk_size_bytes
@@ -207,13 +205,13 @@ def summary(check: Check, view: View) -> str:
         states += [f"is impaired: {broker.impairment}"] if broker.impairment else []
         return f"{check.subject} {' and '.join(states)}" if states else f"{check.subject}: its disk is full"
     if check.name == "partitions-offline":
-        return f"{count(counts.offline, 'partition')} offline"
+        return f"{count_text(counts.offline, 'partition')} offline"
     if check.name == "partitions-unavailable":
-        return f"{count(counts.leader_unreachable, 'partition')} with an unreachable leader"
+        return f"{count_text(counts.leader_unreachable, 'partition')} with an unreachable leader"
     if check.name == "partitions-under-min-isr" and counts.rejecting_writes:
-        return f"{count(counts.rejecting_writes, 'partition')} under min.insync.replicas"
+        return f"{count_text(counts.rejecting_writes, 'partition')} under min.insync.replicas"
     if check.name == "partitions-under-replicated":
-        return f"{count(counts.under_replicated, 'partition')} under-replicated"
+        return f"{count_text(counts.under_replicated, 'partition')} under-replicated"
     if check.subject:
         return f"{check.subject}: {check.found}"
     is_clear = check.name.startswith(("queues-", "dead-letters", "anonymous-")) or check.found == _NO_CONTROLLER

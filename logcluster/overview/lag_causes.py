@@ -13,7 +13,7 @@ from logcluster.client.admin.lag import LagSample, PartitionLag, total_lag
 from logcluster.client.admin.reset_command import reset_command
 from logcluster.model.ids import TopicPartition
 from logcluster.model.printable import printable
-from logcluster.overview.group_names import count_text
+from logcluster.model.text import count_text
 from logcluster.overview.lag_evidence import (
     DEPARTURES,
     Backlog,

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Final, Literal
 from logcluster.client.admin.lag import LagSample
 from logcluster.model.ids import TopicPartition
 from logcluster.model.printable import printable
-from logcluster.overview.group_names import count_text, member_name, name_in_event, name_of_member, partitions_text
+from logcluster.model.text import count_text
+from logcluster.overview.group_names import member_name, name_in_event, name_of_member, partitions_text
 from logcluster.overview.lag_evidence import (
     DEPARTURES,
     Backlog,

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from logcluster.client.admin.lag import LagReport, LagTrend
 from logcluster.model.ids import TopicPartition
-from logcluster.overview.group_names import count_text
+from logcluster.model.text import count_text
 from logcluster.overview.lag_evidence import (
     Backlog,
     by_suspicion,

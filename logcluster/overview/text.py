@@ -27,18 +27,6 @@ def span_text(span_ms: float | None) -> str:
     return f"{whole // 60}m {whole % 60}s"
 
 
-def bytes_text(size: float | None, *, per_second: bool = False) -> str:
-    """A size for people: `512 B`, `1.5 kB`, `82.8 GB`, `3.2 MB/s`; `-` when it is not known."""
-    if size is None:
-        return "-"
-    rate = "/s" if per_second else ""
-    for unit in ("B", "kB", "MB", "GB"):
-        if size < 999.5:
-            return f"{size:.0f} {unit}{rate}" if unit == "B" else f"{size:.1f} {unit}{rate}"
-        size /= 1000
-    return f"{size:.1f} TB{rate}"
-
-
 def partition_state(facts: PartitionFacts) -> str:
     """`ok`, `under-replicated` (fewer replicas are in sync than the replication factor) or `offline` (no leader)."""
     if facts.leader_id is None:

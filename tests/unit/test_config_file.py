@@ -59,9 +59,9 @@ def test_file_means_the_same_however_it_was_saved(tmp_path: Path, data: bytes) -
 @pytest.mark.parametrize(
     ("data", "said", "hint"),
     [
-        (TEXT.encode("cp1252"), "is not UTF-8: line 1 contains the byte 0xe9", "save the file as UTF-8"),
-        (TEXT.encode("utf-16")[:-1], "starts as UTF-16, but line 12 is not valid", "save the file as UTF-8"),
-        (b"\0" * 300, "NUL bytes in line 1", "restore it"),
+        (TEXT.encode("cp1252"), "is not valid UTF-8: line 1 contains the byte 0xe9", "save the file as UTF-8"),
+        (TEXT.encode("utf-16")[:-1], "is not valid UTF-16-LE: line 12", "save the file as UTF-8"),
+        (b"\0" * 301, "NUL bytes in line 1", "restore it"),
         (TEXT.replace('"café"', "“café”").encode(), "at line 3", 'a straight quotation mark: "'),
         (TEXT.replace("id = 0", "id =\u00a00").encode(), "at line 6", "ordinary space"),
         (TEXT.replace("/var/lib/logcluster", r"C:\Users\me").encode(), "at line 12", "use single quotes"),

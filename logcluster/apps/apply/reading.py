@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 from enum import StrEnum
 from typing import Final
@@ -10,6 +9,7 @@ from typing import Final
 from logcluster.apps.apply.document import InvalidValueError, Node, Problem
 from logcluster.apps.apply.toml_reader import read_toml
 from logcluster.apps.apply.yaml_reader import read_yaml
+from logcluster.model.text import decode_text
 
 
 class FileFormat(StrEnum):
@@ -19,12 +19,6 @@ class FileFormat(StrEnum):
     TOML = "toml"
 
 
-_MARKS: Final = {
-    codecs.BOM_UTF32_LE: "utf-32",  # before UTF-16, whose mark it starts with
-    codecs.BOM_UTF32_BE: "utf-32",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
 _SUFFIXES: Final = {"toml": FileFormat.TOML, "yaml": FileFormat.YAML, "yml": FileFormat.YAML, "json": FileFormat.YAML}
 _FIRST_STATEMENT: Final = re.compile(r"^[ \t]*([^#\s].*)", re.MULTILINE)
 _TOML_STATEMENT: Final = re.compile(r"""\[\[? *["']?\w|[\w."' -]+=""")
@@ -46,17 +40,12 @@ def read_documents(data: bytes, name: str, file_format: FileFormat | None, probl
 
 
 def decode(data: bytes) -> str:
-    """Return the text of a UTF-8 or UTF-16 file, with line feeds as line ends."""
-    encoding = next((name for mark, name in _MARKS.items() if data.startswith(mark)), "utf-8-sig")
-    if encoding == "utf-8-sig" and data[:2].count(0) == 1:
-        encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
+    """As `decode_text`, but raises `InvalidValueError`."""
     try:
-        text = data.decode(encoding)
+        return decode_text(data)
     except UnicodeDecodeError as error:
         line = error.object[: error.start].count(b"\n") + 1
-        kind = "-".join(encoding.upper().split("-")[:2])
-        raise InvalidValueError(line, f"the file is not valid {kind}", "save it as UTF-8") from None
-    return re.sub(r"\r\n?", "\n", text)
+        raise InvalidValueError(line, f"the file is not valid {error.encoding.upper()}", "save it as UTF-8") from None
 
 
 def _guess(text: str) -> FileFormat:

@@ -11,7 +11,7 @@ from markupsafe import Markup, escape
 
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.printable import printable
-from logcluster.model.sizes import format_size
+from logcluster.model.text import count_text, format_size
 from logcluster.overview.text import span_text
 
 UNKNOWN: Final = "–"
@@ -81,11 +81,6 @@ def seconds(span_s: float | None) -> str:
     return span(None if span_s is None else span_s * 1000)
 
 
-def count(value: int, noun: str, plural: str = "") -> str:
-    """`1 record`, `1,200 records`."""
-    return f"{value:,} {noun if value == 1 else plural or noun + 's'}"
-
-
 def iso_time(time_ms: int | None) -> str:
     """`2026-03-01T14:30:00.000Z`, or an empty string if the time is unknown or beyond the calendar."""
     try:
@@ -128,5 +123,5 @@ UNITS: Final[dict[str, Callable[[float | None], str]]] = {
 FILTERS: Final[dict[str, Callable[..., Any]]] = {
     **UNITS,
     **{one.__name__: one for one in (verbatim, iso_time, time, prose, name, printable)},
-    "counted": count,
+    "counted": count_text,
 }

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.apps.standby.values import Status
-from logcluster.overview.cluster_checks import Check, count, passed, warned
+from logcluster.model.text import count_text
+from logcluster.overview.cluster_checks import Check, passed, warned
 
 CHECK_NAME: Final = "standby"
 LAG_MS_MAX: Final = 60_000
@@ -18,7 +19,9 @@ _UNFOLLOWED_STEP: Final = (
 def check_standby(status: Status, topic_count: int) -> Check:
     """Judge a cluster that has `topic_count` read-only topics."""
     if status.state in {"none", "promoted", "demoted"}:
-        return warned(CHECK_NAME, "", f"no follower updates {count(topic_count, 'read-only topic')}", _UNFOLLOWED_STEP)
+        return warned(
+            CHECK_NAME, "", f"no follower updates {count_text(topic_count, 'read-only topic')}", _UNFOLLOWED_STEP
+        )
     if status.problem is not None:
         return warned(CHECK_NAME, "", status.problem.message, status.problem.hint or "see `logcluster standby status`")
     if status.state in {"switching", "promoting"}:

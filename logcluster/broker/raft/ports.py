@@ -32,6 +32,7 @@ from logcluster.model.errors import (
     Overloaded,
     RequestTimedOut,
 )
+from logcluster.model.text import list_text
 from logcluster.runtime.event_log import get_logger
 
 log = get_logger("raft")
@@ -185,7 +186,7 @@ def bootstrap_reason(report: BootstrapReport) -> str:
     if report.obstacles:
         return "; ".join(f"voter {node_id}: {obstacle.value}" for node_id, obstacle in report.obstacles)
     if report.silent:
-        return f"waiting for {_voters(report.silent)} to respond before the first election"
+        return f"waiting for {list_text('voter', report.silent)} to respond before the first election"
     return "waiting for all voters to agree on the initial voter set"
 
 
@@ -199,7 +200,7 @@ def hindrance(node: RaftNode) -> str | None:
     if is_refused(node):
         return f"this disk is not a voter yet; next: {_READMISSION}"
     if node.strangers:
-        return f"{_voters(node.strangers)} restarted with another disk and cannot vote; next: {_READMISSION}"
+        return f"{list_text('voter', node.strangers)} restarted with another disk and cannot vote; next: {_READMISSION}"
     return None
 
 
@@ -218,10 +219,6 @@ def waits_to_be_added(node: RaftNode) -> bool:
 def _obstacles(node: RaftNode) -> set[Obstacle]:
     report = node.bootstrap_report
     return set() if report is None else {obstacle for _, obstacle in report.obstacles}
-
-
-def _voters(node_ids: Sequence[int]) -> str:
-    return f"voter{'s' if len(node_ids) > 1 else ''} {', '.join(str(node_id) for node_id in node_ids)}"
 
 
 _READMISSION: Final = (

@@ -19,7 +19,6 @@ from logcluster.cli.admin.acl_text import (
     resources_of,
     rule_json,
 )
-from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.admin.topics import DryRunOption
 from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.completion import complete_operations, complete_principals
@@ -32,6 +31,7 @@ from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.errors import LogClusterError
 from logcluster.model.principals import principal_key
 from logcluster.model.rights import ANONYMOUS_PRINCIPAL, ANY, EVERYBODY, ROLE, USER, Acl, Permission
+from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client

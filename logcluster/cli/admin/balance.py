@@ -16,7 +16,7 @@ from logcluster.cli.terminal import echo
 from logcluster.model.balance import BlockCause
 from logcluster.model.errors import LogClusterError
 from logcluster.model.moves import name_brokers
-from logcluster.model.sizes import format_size
+from logcluster.model.text import count_text, format_size
 
 if TYPE_CHECKING:
     from logcluster.model.balance import BalancePlan
@@ -168,12 +168,11 @@ def _check_cancel(cancel: bool, *others: bool) -> None:
 
 
 def _show_plan(settings: Settings, plan: BalancePlan) -> None:
-    from logcluster.overview.cluster_checks import count
 
     if not settings.is_json:
         _print_loads(plan)
-        summary = f"{count(plan.moves, 'partition')} to move, {format_size(plan.bytes_to_move)} to copy"
-        echo(summary + (f", {count(plan.leader_changes, 'leader change')}" if plan.leader_changes else ""))
+        summary = f"{count_text(plan.moves, 'partition')} to move, {format_size(plan.bytes_to_move)} to copy"
+        echo(summary + (f", {count_text(plan.leader_changes, 'leader change')}" if plan.leader_changes else ""))
         if plan.voters_after != plan.voters_before:
             echo(f"voters: {cell(plan.voters_before)} -> {cell(plan.voters_after)}")
         _print_blocked(plan)
@@ -184,8 +183,9 @@ def _show_plan(settings: Settings, plan: BalancePlan) -> None:
         )
     if (voters := len(plan.voters_after)) < len(plan.voters_before):
         note(
-            f"warning: no broker is available to replace the voter, so the quorum shrinks to {count(voters, 'voter')} "
-            f"and tolerates {count((voters - 1) // 2, 'failure')}; see `logcluster cluster quorum add --help`"
+            f"warning: no broker is available to replace the voter, so the quorum shrinks to "
+            f"{count_text(voters, 'voter')} and tolerates {count_text((voters - 1) // 2, 'failure')}; "
+            "see `logcluster cluster quorum add --help`"
         )
 
 

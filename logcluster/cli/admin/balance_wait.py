@@ -10,8 +10,8 @@ from logcluster.cli.command import CommandFailed
 from logcluster.cli.global_options import Settings
 from logcluster.model.balance import BalancePlan, BalanceStatus, BlockCause, BlockedPartition
 from logcluster.model.moves import MoveOrigin
+from logcluster.model.text import count_text
 from logcluster.overview.balance_checks import PAUSED, describe_blocked, remedies
-from logcluster.overview.cluster_checks import count
 from logcluster.runtime.clock import Clock, SystemClock
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ def blocked_error(
     """Return the failure for partitions that cannot leave a broker."""
     then = "The decommission then continues by itself" if is_started else "Nothing was changed"
     return CommandFailed(
-        f"{count(len(blocked), 'partition')} cannot move off broker {broker_id}: {describe_blocked(blocked)}",
+        f"{count_text(len(blocked), 'partition')} cannot move off broker {broker_id}: {describe_blocked(blocked)}",
         hint=f"{remedies(blocked, brokers_left=brokers_left)}. {then}",
     )
 
@@ -52,7 +52,7 @@ class _Progress:
         running = status_of([move for move in moves if move.origin is not MoveOrigin.OPERATOR])
         remaining_bytes = max(0, status.bytes_remaining - running.copied_bytes)
         self._total_bytes = max(self._total_bytes, remaining_bytes)
-        text = f"{count(status.moves_running, 'move')} running, {status.moves_waiting} waiting"
+        text = f"{count_text(status.moves_running, 'move')} running, {status.moves_waiting} waiting"
         return Status(False, self._total_bytes - remaining_bytes, self._total_bytes, text, problem or running.problem)
 
 

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import client_within
 from logcluster.cli.global_options import Settings
@@ -19,6 +19,7 @@ from logcluster.cli.output import done, print_facts, print_rows
 from logcluster.cli.server_extra import require_server_extra
 from logcluster.model.pem import normalised_pem
 from logcluster.model.rights import USER
+from logcluster.model.text import count_text
 
 certificates = new_group("Inspect and block TLS certificates.")
 

@@ -16,7 +16,7 @@ from logcluster.cli.admin.absence import (
     note_standby,
     note_unknown_source,
 )
-from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.admin.queue_names import (
     QueueArgument,
     name_json,
@@ -34,6 +34,7 @@ from logcluster.cli.output import confirm, done, is_asked, note, print_rows, pro
 from logcluster.cli.properties_column import properties_cell, with_properties
 from logcluster.cli.terminal import echo, hanging
 from logcluster.cli.values import settings_map
+from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client

@@ -29,6 +29,7 @@ from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import CONFIG_VARIABLE, own_configuration, own_settings
 from logcluster.cli.output import done, note
 from logcluster.model.errors import LogClusterError
+from logcluster.model.moves import name_brokers
 from logcluster.runtime.stop_notice import stop_notice
 from logcluster.runtime.time_limit import time_limit
 
@@ -64,7 +65,7 @@ class DrainBlockers:
         parts = []
         if self.movable:
             parts.append(
-                f"{_brokers_text(broker_ids)} still lead{'' if len(broker_ids) > 1 else 's'} {_names(self.movable)}"
+                f"{name_brokers(broker_ids)} still lead{'' if len(broker_ids) > 1 else 's'} {_names(self.movable)}"
             )
         if self.short:
             without = "them" if len(broker_ids) > 1 else "it"
@@ -179,7 +180,7 @@ async def broker_drain(
         if undo:
             for one in broker_ids:
                 await client.admin.drain_broker(one, drain=False)
-            text = f"{_brokers_text(broker_ids)} can lead partitions again"
+            text = f"{name_brokers(broker_ids)} can lead partitions again"
             _report(settings, broker_ids, text, draining=False, leaders_remaining=0)
             return
         watch = Watch(settings, client, broker_ids, until_restart=is_self)
@@ -211,7 +212,7 @@ async def _drain_self(
         return
     (stopping if stopping in finished else vanishing).result()
     reason = "every other broker is down or stopping too" if stopping in finished else "no broker's name exists in DNS"
-    text = f"not draining {_brokers_text(broker_ids)}: {reason}"
+    text = f"not draining {name_brokers(broker_ids)}: {reason}"
     _report(settings, broker_ids, text, draining=False, leaders_remaining=watch.led_count, cluster_stopping=True)
 
 
@@ -313,7 +314,7 @@ class Watch:
         if seen.dependent:
             note(
                 f"{_names(seen.dependent)}: too few other replicas to accept writes without "
-                f"{_brokers_text(self._broker_ids)}"
+                f"{name_brokers(self._broker_ids)}"
             )
         return await self.drain()
 
@@ -348,11 +349,7 @@ def _draining_text(broker_ids: Collection[int], leaders: int) -> str:
     does = (
         "are draining; partitions they still lead" if len(broker_ids) > 1 else "is draining; partitions it still leads"
     )
-    return f"{_brokers_text(broker_ids)} {does}: {leaders}"
-
-
-def _brokers_text(broker_ids: Collection[int]) -> str:
-    return f"broker{'s' if len(broker_ids) > 1 else ''} {', '.join(map(str, broker_ids))}"
+    return f"{name_brokers(broker_ids)} {does}: {leaders}"
 
 
 def _names(partitions: tuple[str, ...]) -> str:

@@ -22,7 +22,6 @@ from logcluster.cli.admin.group_text import (
     causes_json,
     change_json,
     change_row,
-    count_text,
     event_json,
     group_json,
     group_line,
@@ -54,6 +53,7 @@ from logcluster.cli.terminal import echo
 from logcluster.cli.values import wait_ms
 from logcluster.client.admin.lag import total_lag
 from logcluster.model.errors import RequestTimedOut
+from logcluster.model.text import count_text
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:

@@ -11,13 +11,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
 from logcluster.client.admin.lag import LagReport, LagTotal, LagTrend, PartitionLag
-from logcluster.overview.group_names import (
-    count_text as count_text,  # noqa: PLC0414 - other commands import it here
-    member_name,
-    name_in_event,
-    name_of_member,
-    partitions_text,
-)
+from logcluster.model.text import count_text
+from logcluster.overview.group_names import member_name, name_in_event, name_of_member, partitions_text
 from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:

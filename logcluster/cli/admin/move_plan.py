@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from logcluster.cli.command import CommandFailed
 from logcluster.model.errors import LogClusterError
 from logcluster.model.moves import name_brokers
-from logcluster.model.sizes import format_size
+from logcluster.model.text import format_size
 
 if TYPE_CHECKING:
     from logcluster.client.admin.moves import MoveFacts

@@ -20,7 +20,7 @@ from logcluster.cli.terminal import echo
 from logcluster.cli.values import size_bytes
 from logcluster.model.errors import UnknownTopicOrPartition
 from logcluster.model.moves import MoveOrigin
-from logcluster.model.sizes import format_size
+from logcluster.model.text import format_size
 
 if TYPE_CHECKING:
     from logcluster.client.admin.moves import MoveFacts

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.group_text import count_text, seconds_text, time_text
+from logcluster.cli.admin.group_text import seconds_text, time_text
 from logcluster.cli.command import command, new_group
 from logcluster.cli.connection import client_within, open_client
 from logcluster.cli.global_options import Settings
@@ -18,7 +18,7 @@ from logcluster.cli.terminal import echo
 from logcluster.core.mqtt.descriptions import PAGE_ENTRIES_MAX, MqttSession, RetainedMessage
 from logcluster.core.mqtt.topics import has_wildcard
 from logcluster.model.errors import NotFound
-from logcluster.model.sizes import format_size
+from logcluster.model.text import count_text, format_size
 from logcluster.record.json_lines import put_bytes
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from logcluster.cli.admin.absence import (
     note_standby,
 )
 from logcluster.cli.admin.group import YesOption, interval
-from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.admin.group_watch import open_screen, print_json_line
 from logcluster.cli.admin.queue_names import QueueArgument, name_json, refuse_exclusive, require_group_name, resolve
 from logcluster.cli.admin.queue_text import (
@@ -55,6 +55,7 @@ from logcluster.cli.properties_column import with_properties
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
 from logcluster.model.errors import InvalidRequest, TopicAuthorizationFailed, UnknownTopicOrPartition
+from logcluster.model.text import count_text
 from logcluster.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 from logcluster.runtime.clock import SystemClock
 

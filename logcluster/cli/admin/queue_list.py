@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.admin.queue_names import name_json
 from logcluster.cli.admin.queue_text import age_ms
 from logcluster.cli.output import note
 from logcluster.model.errors import LogClusterError
+from logcluster.model.text import count_text
 from logcluster.overview.text import span_text
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.fan_out import fan_out

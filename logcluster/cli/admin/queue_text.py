@@ -8,11 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
-from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.admin.queue_names import name_json
 from logcluster.cli.properties_column import properties_cell
 from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.model.printable import printable
+from logcluster.model.text import count_text, list_text
 from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
@@ -239,8 +240,7 @@ def queued_row(item: QueuedRecord, *, now_ms: int) -> dict[str, object]:
 
 def offsets_text(offsets: Iterable[int]) -> str:
     """`offset 3`, `offsets 3, 4`."""
-    numbers = [str(offset) for offset in offsets]
-    return f"offset{'s' if len(numbers) > 1 else ''} {', '.join(numbers)}"
+    return list_text("offset", list(offsets))
 
 
 def bytes_text(data: bytes | None) -> str:

@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from logcluster.cli.admin.absence import note_standby
-from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.command import command, new_group
 from logcluster.cli.connection import client_within
 from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, note, print_facts, print_json, print_rows
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import header_pairs
+from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
     from logcluster.client.admin.schedules import ScheduleListing

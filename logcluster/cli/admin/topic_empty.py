@@ -16,7 +16,7 @@ from logcluster.cli.output import ask, done, note
 from logcluster.cli.positions import position, say_local_day
 from logcluster.client.admin.reset_command import reset_command
 from logcluster.model.errors import OffsetOutOfRange
-from logcluster.overview.group_names import count_text
+from logcluster.model.text import count_text, list_text
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:
@@ -113,8 +113,7 @@ async def _delete(
     amount = f"{'up to ' if plan.is_compacted and plan.record_count else ''}{count_text(plan.record_count, 'record')}"
     what = f"{amount} of {topic}"
     if partitions:
-        numbers = ", ".join(str(one.partition) for one in plan.partitions)
-        what += f" (partition{'s' if len(plan.partitions) > 1 else ''} {numbers})"
+        what += f" ({list_text('partition', [one.partition for one in plan.partitions])})"
     if plan.record_count and not dry_run:
         question = f"This deletes {what}. Type the topic name to confirm"
         if not (yes or settings.is_json) and sys.stdin.isatty() and ask(question, profile=settings.profile) != topic:
@@ -150,7 +149,7 @@ def consequences(plan: EmptiedTopic, *, is_partial: bool = False) -> Iterator[st
         for group, numbers in plan.uncommitted_groups.items():
             yield (
                 f"warning: group {group} may not have read these records; it has no committed offset in "
-                f"partition{'s' if len(numbers) > 1 else ''} {', '.join(map(str, numbers))}"
+                f"{list_text('partition', numbers)}"
             )
         for group in plan.visible_queues:
             lost = "those of these records that it has not finished" if is_partial else "its unfinished records"

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
-from logcluster.overview.group_names import count_text
+from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from logcluster.cli.connection import partition_row
 from logcluster.cli.output import note, print_table
 from logcluster.model.errors import LogClusterError
-from logcluster.model.sizes import format_size
+from logcluster.model.text import format_size
 from logcluster.overview.tiered_leaders import describe_leaders, store_state
 
 if TYPE_CHECKING:

@@ -24,6 +24,7 @@ from logcluster.model.routing.entries import is_resource_name
 from logcluster.model.routing.holding import (
     is_holding_topic,
 )
+from logcluster.model.text import count_text
 from logcluster.overview.text import election_obstacle
 
 topics = new_group("Create, inspect, change and delete topics.")
@@ -251,7 +252,7 @@ def _note_capped_minimum(values: dict[str, str], row: dict[str, object]) -> None
 def _shape(row: dict[str, object]) -> str:
     """For example, `6 partitions x 1 replica`."""
     counts = {"partition": row["partitions"], "replica": row["replication_factor"]}
-    return " x ".join(f"{count} {noun}{'' if count == 1 else 's'}" for noun, count in counts.items())
+    return " x ".join(count_text(count, noun) for noun, count in counts.items())
 
 
 async def _confirm(settings: Settings, name: str, *, yes: bool) -> None:

@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from logcluster.cli.admin.absence import AllowPartialOption, explaining_offline, note_hidden
-from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import client_within
 from logcluster.cli.global_options import Settings
 from logcluster.cli.output import confirm, done, note, print_facts, print_json, print_rows
 from logcluster.model.errors import GroupAuthorizationFailed, TopicAuthorizationFailed, TransactionalIdNotFound
+from logcluster.model.text import count_text
 from logcluster.model.transactions import is_token
 from logcluster.overview.group_names import partitions_text
 from logcluster.overview.text import span_text

@@ -10,7 +10,7 @@ import typer
 
 from logcluster.cli.admin.acl import COLUMNS as RULE_COLUMNS
 from logcluster.cli.admin.acl_text import rule_json
-from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.admin.quota import COLUMNS as QUOTA_COLUMNS, quota_rows
 from logcluster.cli.admin.user_keys import keys
 from logcluster.cli.command import command, new_group
@@ -26,6 +26,7 @@ from logcluster.model.errors import LogClusterError, UserNotFound
 from logcluster.model.limits import OLD_PASSWORD_MS_MAX
 from logcluster.model.principals import principal_key
 from logcluster.model.rights import EVERYBODY, ROLE, USER, Acl, AclOperation, ResourceType
+from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
     from logcluster.client.admin.rights import UserFacts

@@ -10,7 +10,6 @@ import typer
 
 from logcluster.apps.routing.entries import CatalogEntry, EntryKey, key_of
 from logcluster.apps.routing.export import export_document
-from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import VirtualHostFilter
 from logcluster.cli.command import CommandFailed, command, exit_code_of
@@ -21,6 +20,7 @@ from logcluster.cli.output import note, print_json, progress
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import InvalidRequest, LogClusterError
 from logcluster.model.routing.entries import Policy
+from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
     from logcluster.apps.routing.rabbitmq_file import DefinitionsFile

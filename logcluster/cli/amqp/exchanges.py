@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from logcluster.apps.routing.export import exchange_fields
-from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import Arguments, IfExists, Transient, VirtualHost, VirtualHostFilter, Yes, named
 from logcluster.cli.command import command, new_group
@@ -27,6 +26,7 @@ from logcluster.model.routing.entries import (
 from logcluster.model.routing.holding import (
     holding_topic,
 )
+from logcluster.model.text import count_text
 from logcluster.runtime.window import for_each
 
 if TYPE_CHECKING:

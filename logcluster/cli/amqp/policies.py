@@ -10,7 +10,6 @@ import typer
 from logcluster.apps.routing.entries import key_of
 from logcluster.apps.routing.export import policy_fields
 from logcluster.apps.routing.pitfalls import missing_targets, unmatched_types
-from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import IfExists, Row, VirtualHost, VirtualHostFilter
 from logcluster.cli.command import command, new_group
@@ -22,6 +21,7 @@ from logcluster.core.catalog.policies import PolicySet, check_policy
 from logcluster.model.errors import NotFound
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, Definitions, Exchange, NamedQueue, Policy
 from logcluster.model.routing.table_json import table_from_json, table_to_plain
+from logcluster.model.text import count_text
 
 group = new_group("Change the limits and dead-lettering of existing queues.")
 Name = Annotated[str, typer.Argument(metavar="POLICY", help="Name of the policy.")]

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from logcluster.apps.routing.export import binding_fields
-from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp import values
 from logcluster.cli.amqp.values import Arguments, IfExists, Transient, VirtualHost, VirtualHostFilter, Yes, named
 from logcluster.cli.command import command, new_group
@@ -17,6 +16,7 @@ from logcluster.cli.output import done, note, print_facts, print_json, require_y
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import GroupAuthorizationFailed, LogClusterError, QueueNotFound, VirtualHostNotFound
 from logcluster.model.routing.entries import DEFAULT_VIRTUAL_HOST, NamedQueue, QueueCounts
+from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client

@@ -7,7 +7,6 @@ from typing import Annotated
 
 import typer
 
-from logcluster.cli.admin.group_text import count_text
 from logcluster.cli.amqp.values import IfExists, Row, Yes, note_hidden
 from logcluster.cli.command import command, new_group
 from logcluster.cli.connection import client_within
@@ -15,6 +14,7 @@ from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, print_rows, require_yes
 from logcluster.model.errors import VirtualHostNotFound
 from logcluster.model.routing.entries import resource_name
+from logcluster.model.text import count_text
 
 group = new_group("Manage virtual hosts.")
 Name = Annotated[str, typer.Argument(metavar="VHOST", help="Name of the virtual host.")]

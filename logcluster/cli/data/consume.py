@@ -26,7 +26,7 @@ from logcluster.cli.positions import Position, PositionKind
 from logcluster.client.admin.reset_command import reset_command
 from logcluster.model.errors import LogClusterError, OffsetOutOfRange, RemoteStorageUnavailable, TopicBeingRestored
 from logcluster.model.ids import TopicPartition
-from logcluster.overview.group_names import count_text
+from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client

@@ -23,6 +23,7 @@ from logcluster.cli.data.lines import LINE_BYTES_MAX
 from logcluster.cli.file_text import InputRefused
 from logcluster.cli.values import unescape
 from logcluster.model.limits import MIB
+from logcluster.model.text import count_text
 
 DELIMITERS: Final = ",;\t|"
 """The delimiters that are recognized without `--delimiter`."""
@@ -294,8 +295,7 @@ class CsvReader:
             )
             raise _refusal(
                 number,
-                f"the row has {len(fields)} field{'s' * (len(fields) > 1)}, but {source} has {len(names)}: "
-                f"{_shown(line)}",
+                f"the row has {count_text(len(fields), 'field')}, but {source} has {len(names)}: {_shown(line)}",
                 f"{fix}; for another delimiter, use --delimiter; {_TITLE_HINT}",
             )
         for index in self._unnamed:

@@ -26,7 +26,8 @@ from logcluster.cli.passwords import login_options
 from logcluster.cli.server_extra import require_server_extra
 from logcluster.cli.terminal import echo
 from logcluster.cli.top.login import pages_for
-from logcluster.overview.cluster_checks import FIX_OTHERS_FIRST, Check, Status, count, failed, names, warned
+from logcluster.model.text import count_text
+from logcluster.overview.cluster_checks import FIX_OTHERS_FIRST, Check, Status, failed, names, warned
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import ThreadedDisk
 
@@ -117,7 +118,7 @@ def _merged(checks: Sequence[Check]) -> Iterator[Check]:
     """One result for each distinct finding."""
     for found in dict.fromkeys(check.found for check in checks):
         first, *others = (check for check in checks if check.found == found)
-        yield warned(count(len(others) + 1, "check"), "", found, first.next_step) if others else first
+        yield warned(count_text(len(others) + 1, "check"), "", found, first.next_step) if others else first
 
 
 def report(settings: Settings, results: Sequence[Check]) -> None:
@@ -141,7 +142,7 @@ def report(settings: Settings, results: Sequence[Check]) -> None:
                 echo()
                 echo(f"{check.status.value}: ", fg=COLOURS[check.status], nl=False)
                 echo(f"{f'{check.name} {check.subject}'.rstrip()}: {check.found}", f"  next: {check.next_step}")
-        echo("", f"{count(len(results), 'check')}: {len(bad)} failed, {count(warnings, 'warning')}")
+        echo("", f"{count_text(len(results), 'check')}: {len(bad)} failed, {count_text(warnings, 'warning')}")
     if bad:
         which = [f"{check.name} {check.subject}".rstrip() for check in bad]
-        raise CommandFailed(f"{len(bad)} of {count(len(results), 'check')} failed: {names(which)}")
+        raise CommandFailed(f"{len(bad)} of {count_text(len(results), 'check')} failed: {names(which)}")

@@ -28,6 +28,7 @@ from logcluster.cli.global_options import Settings
 from logcluster.model.errors import BrokerNotAvailable, LogClusterError
 from logcluster.model.external import no_external_address
 from logcluster.model.ids import Endpoint
+from logcluster.model.text import count_text
 from logcluster.overview.backlog_checks import QUESTIONS, Question, not_answered
 from logcluster.overview.balance_checks import balance
 from logcluster.overview.cluster_checks import (
@@ -38,7 +39,6 @@ from logcluster.overview.cluster_checks import (
     advertised_host,
     broker_states,
     cluster_ids,
-    count,
     failed,
     host_setting,
     machines,
@@ -194,7 +194,7 @@ class Examination:
         self._cluster_ids[subject] = answer.cluster_id
         return [
             *results,
-            passed("bootstrap-grpc", subject, f"responds, reports {count(len(answer.brokers), 'broker')}"),
+            passed("bootstrap-grpc", subject, f"responds, reports {count_text(len(answer.brokers), 'broker')}"),
         ]
 
     async def _tcp(self, name: str, subject: str, endpoint: Endpoint) -> Check:

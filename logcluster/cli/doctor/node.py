@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from logcluster.model.errors import InvalidConfig
-from logcluster.overview.cluster_checks import Check, count, failed, not_checked, passed, warned
+from logcluster.model.text import count_text
+from logcluster.overview.cluster_checks import Check, failed, not_checked, passed, warned
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import ThreadedDisk
 from logcluster.runtime.interpreter import PLAIN, running_interpreter
@@ -86,7 +87,7 @@ def issuer_keys(security: SecuritySection) -> Check:
         keys = read_keys(security)
     except InvalidConfig as error:
         return failed(name, subject, error.message, error.hint or "docs/tokens.md")
-    return passed(name, subject, f"loaded {count(len(keys), 'key')} of the token issuer")
+    return passed(name, subject, f"loaded {count_text(len(keys), 'key')} of the token issuer")
 
 
 def cluster_secret(path: str) -> Check:

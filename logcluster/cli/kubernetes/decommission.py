@@ -17,9 +17,8 @@ from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note
 from logcluster.model.errors import LogClusterError
 from logcluster.model.moves import MoveOrigin, name_brokers
-from logcluster.model.sizes import format_size
+from logcluster.model.text import count_text, format_size
 from logcluster.overview.balance_checks import PAUSED, describe_blocked
-from logcluster.overview.cluster_checks import count
 from logcluster.runtime.clock import Clock, SystemClock
 
 if TYPE_CHECKING:
@@ -165,7 +164,7 @@ class Departure:
         elif now_ms - self._advanced_ms >= min(PATIENCE_MS[one.cause] for one in blocked):
             first = blocked[0].broker_id
             raise blocked_error(first, [one for one in blocked if one.broker_id == first], is_started=True)
-        text = f"{count(replicas, 'replica')} left to move, at most {format_size(status.bytes_remaining)} to copy"
+        text = f"{count_text(replicas, 'replica')} left to move, at most {format_size(status.bytes_remaining)} to copy"
         if replicas and status.moves_running and now_ms >= self._report_ms:
             self._report_ms = now_ms + REPORT_INTERVAL_MS
             note(text)

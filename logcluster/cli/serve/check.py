@@ -32,7 +32,8 @@ from logcluster.cli.output import print_json
 from logcluster.cli.terminal import echo
 from logcluster.model.errors import CorruptLog, InconsistentClusterId, InvalidConfig, StorageFailure
 from logcluster.model.ids import Endpoint
-from logcluster.overview.cluster_checks import Check, Status, count, failed, passed, warned
+from logcluster.model.text import count_text
+from logcluster.overview.cluster_checks import Check, Status, failed, passed, warned
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.process import event_loop_factory
 from logcluster.runtime.scope import TaskScope
@@ -85,7 +86,7 @@ def report(settings: Settings, examined: Examined, subject: str, checks: Sequenc
             who = f"node {node.id} ({', '.join(node.roles)}){more}"
             echo(f"{subject} is valid: {who} of {examined.config.cluster.id}")
         else:
-            echo(f"{subject}: {count(len(mistakes), 'error')}, {count(len(warnings), 'warning')}")
+            echo(f"{subject}: {count_text(len(mistakes), 'error')}, {count_text(len(warnings), 'warning')}")
     if mistakes:
         raise typer.Exit(ExitCode.USAGE)
 

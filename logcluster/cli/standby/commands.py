@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from logcluster.cli.admin.group_text import count_text, time_text
+from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.backup import count_texts, stall_ms, topic_patterns, warn
 from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import client_within, open_client
@@ -22,6 +22,7 @@ from logcluster.cli.output import done, note, print_facts, print_json, print_tab
 from logcluster.cli.terminal import echo
 from logcluster.cli.values import duration_ms, wait_ms
 from logcluster.model.errors import LogClusterError, StandbyRefused
+from logcluster.model.text import count_text
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:

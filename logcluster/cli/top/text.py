@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from logcluster.cli.admin.group_text import clear_text, count_text, seconds_text, time_text, total_json
+from logcluster.cli.admin.group_text import clear_text, seconds_text, time_text, total_json
 from logcluster.cli.output import print_table
 from logcluster.cli.terminal import echo
 from logcluster.cli.top.fitting import Row, fit_table, terminal_width, wrapped
-from logcluster.model.sizes import format_size
+from logcluster.model.text import count_text, format_size
 from logcluster.overview.health import problems_of, warnings_of
 from logcluster.overview.text import span_text
 

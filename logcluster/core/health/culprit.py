@@ -7,6 +7,7 @@ from typing import Final
 
 from logcluster.core.health.evidence import Symptom
 from logcluster.core.metadata.registrations import BrokerRegistration
+from logcluster.model.text import list_text
 
 NODES_SHOWN_MAX: Final = 5
 
@@ -68,4 +69,4 @@ def describe(symptoms: Sequence[Symptom], node_id: int) -> str:
 def _nodes(node_ids: Sequence[int]) -> str:
     if len(node_ids) > NODES_SHOWN_MAX:
         return f"{len(node_ids)} nodes"
-    return f"node{'s' if len(node_ids) > 1 else ''} {', '.join(map(str, node_ids))}"
+    return list_text("node", node_ids)

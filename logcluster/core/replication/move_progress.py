@@ -10,7 +10,7 @@ from logcluster.core.metadata.registrations import BrokerRegistration, Partition
 from logcluster.core.replication.leader import LeaderState
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.moves import PartitionMove, name_brokers
-from logcluster.model.sizes import format_size
+from logcluster.model.text import format_size
 
 RATE_WINDOW_MS: Final = 10_000
 """Rates are averages over this time."""

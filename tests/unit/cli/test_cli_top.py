@@ -26,6 +26,7 @@ from logcluster.client.dead_letters import DeadLetterListing
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
 from logcluster.model.errors import BrokerNotAvailable
 from logcluster.model.ids import TopicPartition
+from logcluster.model.text import format_size
 from logcluster.overview import node_pages
 from logcluster.overview.health import problems_of
 from logcluster.overview.node_pages import NodePages
@@ -34,7 +35,6 @@ from logcluster.overview.sampling import positions
 from logcluster.overview.scraped_metrics import Metrics, parse_metrics
 from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, QueueSnapshot, Snapshot
 from logcluster.overview.steps import at_once
-from logcluster.overview.text import bytes_text
 from logcluster.overview.view import compare_snapshots
 
 ORDERS = TopicPartition("orders", 0)
@@ -259,7 +259,7 @@ def test_text_and_json_show_the_same_and_no_more_rows_than_asked_for(capsys: pyt
     assert "broker 2 is fenced and is not responding" in shown.splitlines()[0]
     for text in ("fenced, unreachable", "orders", "and 1 more topic", "no groups are known", "not up to date: no list"):
         assert text in shown
-    assert [bytes_text(size) for size in (None, 0, 999.6, 3e15)] == ["-", "0 B", "1.0 kB", "3000.0 TB"]
+    assert [format_size(size) for size in (0, 1_536, 2**52)] == ["0 B", "1.5 KiB", "4096.0 TiB"]
     document: dict[str, Any] = view_json(view, rows_max=1)
     assert ([row["topic"] for row in document["topics"]], document["healthy"]) == (["orders"], False)
 

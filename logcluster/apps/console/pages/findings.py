@@ -6,8 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from logcluster.apps.console.formats import count, span
+from logcluster.apps.console.formats import span
 from logcluster.apps.console.pages.groups.labels import is_stuck
+from logcluster.model.text import count_text
 from logcluster.overview.cluster_checks import NOT_CHECKED, Check, Status, names
 from logcluster.overview.health import is_problem, summary
 
@@ -129,7 +130,9 @@ def _dead_letters_text(view: View) -> str:
     groups = list(dict.fromkeys(listing.title for listing in listings))
     oldest_ms = min((listing.oldest_ms for listing in listings if listing.oldest_ms is not None), default=None)
     age = "" if oldest_ms is None else f", the oldest {span(view.time_ms - oldest_ms)} ago"
-    return f"{count(sum(listing.undecided_count for listing in listings), 'record')} failed in {names(groups)}{age}"
+    return (
+        f"{count_text(sum(listing.undecided_count for listing in listings), 'record')} failed in {names(groups)}{age}"
+    )
 
 
 def _is_affected(topic: TopicRow, check_name: str) -> bool:

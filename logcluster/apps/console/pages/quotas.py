@@ -16,7 +16,7 @@ from logcluster.core.rights.wording import QUOTAS_IN_BYTES, entity_text
 from logcluster.model import rights
 from logcluster.model.rights import ANY, AclOperation, QuotaKey, ResourceType
 from logcluster.model.rights_checks import canonical_address
-from logcluster.model.sizes import format_size
+from logcluster.model.text import format_size
 from logcluster.model.units import parse_size_bytes
 
 _VALUE_LENGTH_MAX: Final = 40

@@ -6,7 +6,7 @@ import shlex
 
 from logcluster.broker.queues.group_queues import GroupQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
-from logcluster.model.sizes import format_size
+from logcluster.model.text import format_size
 
 
 def describe_pin(group: GroupQueues, queue: QueuePartitionDriver, offset: int, size_bytes: int) -> tuple[str, str]:

@@ -9,7 +9,6 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import Fields, InvalidInput
-from logcluster.apps.console.formats import count
 from logcluster.apps.console.pages.acls.rules import (
     exact_rule,
     manages_access,
@@ -27,6 +26,7 @@ from logcluster.model.caller import ANONYMOUS, KAFKAS_ANONYMOUS
 from logcluster.model.errors import UserNotFound
 from logcluster.model.rights import ANY, USER, Acl, AclOperation, ResourceType
 from logcluster.model.rights_checks import canonical_address, full_principal
+from logcluster.model.text import count_text
 
 ACL_HELPERS: Final = {"word": word, "resource_text": resource_text, "rule_fields": rule_fields}
 """What the macros of `acls/parts.html` need."""
@@ -88,7 +88,7 @@ async def add(ctx: Context) -> Response:
     if outcome.value is None:
         return _add_form(ctx, ctx.form, outcome)
     principal = outcome.value[0].principal
-    notice = f"Added {count(len(outcome.value), 'ACL')} for {principal}."
+    notice = f"Added {count_text(len(outcome.value), 'ACL')} for {principal}."
     if await _is_unknown_user(ctx, principal):
         notice += " No user has this name: check the spelling, unless it comes from a certificate or token."
     return ctx.redirect(ctx.url("acls", q=principal), notice=notice)
@@ -126,7 +126,9 @@ async def remove(ctx: Context) -> Response:
     if not ctx.form.flag(LOCKOUT_FIELD) and await _locks_out(ctx, removed=rule):
         return await _removal_form(ctx, rule, Outcome(error=lockout_error()))
     removed = await ctx.client.admin.delete_acls(**rule._asdict())
-    notice = f"Removed {count(len(removed), 'ACL')}: {rule_text(rule)}." if removed else "The ACL was already removed."
+    notice = (
+        f"Removed {count_text(len(removed), 'ACL')}: {rule_text(rule)}." if removed else "The ACL was already removed."
+    )
     return ctx.redirect(ctx.url("acls"), notice=notice)
 
 

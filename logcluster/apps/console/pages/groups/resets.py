@@ -9,7 +9,6 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import INTEGER_MAX, InvalidInput
-from logcluster.apps.console.formats import count
 from logcluster.apps.console.pages.groups.reset_forms import (
     decode_plan,
     effect_of,
@@ -23,6 +22,7 @@ from logcluster.apps.console.pages.messages.record import require_record
 from logcluster.apps.console.paging import page_of
 from logcluster.apps.console.routing import Routes
 from logcluster.model.rights import AclOperation, ResourceType
+from logcluster.model.text import count_text
 from logcluster.overview.group_names import name_of_member
 from logcluster.overview.lag_evidence import Place
 
@@ -63,7 +63,9 @@ async def reset(ctx: Context, group: str) -> Response:
     outcome = await ctx.attempt(_apply(ctx, group, changes))
     if outcome.error is not None:
         return await reset_page(ctx, group, outcome)
-    return ctx.redirect(ctx.url("groups", group), notice=f"Reset the offsets of {count(len(changes), 'partition')}.")
+    return ctx.redirect(
+        ctx.url("groups", group), notice=f"Reset the offsets of {count_text(len(changes), 'partition')}."
+    )
 
 
 @routes.get("/groups/{group}/skip")

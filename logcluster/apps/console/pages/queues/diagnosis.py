@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from logcluster.apps.console.formats import count, span
+from logcluster.apps.console.formats import span
 from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueuePartitionFacts
 from logcluster.model.internal_topics import QUEUE_TOPIC
+from logcluster.model.text import count_text
 from logcluster.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 
 PAUSED: Final = "queue.paused"
@@ -39,10 +40,10 @@ def diagnose(facts: QueueFacts, *, paused: bool, needs_consumers: bool = True) -
     found = [*_blocks(facts), *_stalls(facts)]
     if facts.failures:
         name, error = next(iter(facts.failures.items()))
-        title = f"The state of {count(len(facts.failures), 'partition')} is unknown"
+        title = f"The state of {count_text(len(facts.failures), 'partition')} is unknown"
         found.append(Finding("Partly unknown", "danger", title, f"The figures leave it out. `{name}`: {error.message}"))
     if facts.offline_coordinator_count:
-        offline = count(facts.offline_coordinator_count, "offline partition")
+        offline = count_text(facts.offline_coordinator_count, "offline partition")
         text = f"`{QUEUE_TOPIC}` has {offline}. Topics whose progress is stored only there are not shown."
         found.append(Finding("Incomplete", "warning", "This page may be incomplete", text))
     if texts := long_delivery_texts(facts):
@@ -62,7 +63,7 @@ def diagnose(facts: QueueFacts, *, paused: bool, needs_consumers: bool = True) -
 
 
 def _unattended(facts: QueueFacts) -> Finding:
-    records = count(facts.depth, "unfinished record")
+    records = count_text(facts.depth, "unfinished record")
     if facts.name is None or facts.name.protocol == "native":
         text = f"Start a worker of this group to process {records}."
         return Finding("No workers", "warning", "No worker is connected", text)
@@ -92,7 +93,9 @@ def _stalls(facts: QueueFacts) -> list[Finding]:
     for reason in dict.fromkeys(stall.reason for stall in facts.stalls if stall.reason != "blocked"):
         first, *others = [stall for stall in facts.stalls if stall.reason == reason]
         where = f"{first.topic}-{first.partition}"
-        title = f"{where} and {count(len(others), 'other partition')} are stalled" if others else f"{where} is stalled"
+        title = (
+            f"{where} and {count_text(len(others), 'other partition')} are stalled" if others else f"{where} is stalled"
+        )
         text = f"{first.message}; {first.hint}"
         found.append(Finding("Stalled", "danger" if first.is_fault else "warning", title, text))
     return found

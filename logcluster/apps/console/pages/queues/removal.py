@@ -8,11 +8,11 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import InvalidInput
-from logcluster.apps.console.formats import count
 from logcluster.apps.console.pages.queue_names import name_of
 from logcluster.apps.console.routing import Routes
 from logcluster.model.queue_names import QueueName
 from logcluster.model.rights import AclOperation, ResourceType
+from logcluster.model.text import count_text
 
 Action = Literal["purge", "delete"]
 
@@ -48,7 +48,7 @@ async def purge(ctx: Context, group: str) -> Response:
     outcome = _unconfirmed(ctx, name) or await ctx.attempt(ctx.client.admin.queues.purge(group))
     if outcome.value is None:
         return await _preview(ctx, name, "purge", Outcome(error=outcome.error))
-    return ctx.redirect(ctx.url("queues", group), notice=f"Purged {count(outcome.value, 'record')} from {name}.")
+    return ctx.redirect(ctx.url("queues", group), notice=f"Purged {count_text(outcome.value, 'record')} from {name}.")
 
 
 @routes.post("/queues/{group}/delete")

@@ -9,7 +9,6 @@ from starlette.responses import Response
 
 from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import Fields, InvalidInput
-from logcluster.apps.console.formats import count
 from logcluster.apps.console.pages.topics.lookups import contents, previewed_topic
 from logcluster.apps.console.pages.topics.partitions import Contents
 from logcluster.apps.console.routing import Routes
@@ -19,6 +18,7 @@ from logcluster.client.admin.replica_choice import choose_replicas
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.model.internal_topics import SCHEMAS_TOPIC
 from logcluster.model.limits import PARTITIONS_PER_TOPIC_MAX, REPLICATION_FACTOR_MAX
+from logcluster.model.text import count_text
 from logcluster.model.units import parse_size_bytes
 
 _SIZE_LENGTH_MAX = 30
@@ -42,7 +42,7 @@ async def add_partitions(ctx: Context, topic: str) -> Response:
     outcome = await ctx.attempt(add())
     if outcome.value is None:
         return await _partitions_form(ctx, topic, outcome)
-    return ctx.redirect(ctx.url("topics", topic), notice=f"{topic} now has {count(outcome.value, 'partition')}.")
+    return ctx.redirect(ctx.url("topics", topic), notice=f"{topic} now has {count_text(outcome.value, 'partition')}.")
 
 
 async def _partitions_form(ctx: Context, topic: str, outcome: Outcome[int]) -> Response:
@@ -136,8 +136,9 @@ async def _start_moves(ctx: Context, topic: str) -> str:
     )
     if refusals := [move.error for move in results if move.error is not None]:
         raise InvalidInput(
-            f"only {len(results) - len(refusals):,} of {count(len(results), 'move')} started: {refusals[0].message}",
+            f"only {len(results) - len(refusals):,} of {count_text(len(results), 'move')} started: "
+            f"{refusals[0].message}",
             hint=refusals[0].hint,
             status=409,
         )
-    return f"Changing the replication factor of {count(len(results), 'partition')} to {plan.factor}."
+    return f"Changing the replication factor of {count_text(len(results), 'partition')} to {plan.factor}."

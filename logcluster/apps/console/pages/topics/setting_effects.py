@@ -9,7 +9,7 @@ from hashlib import sha256
 from logcluster.apps.console.pages.topics.setting_values import duration_text
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.model.sizes import format_size
+from logcluster.model.text import format_size
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

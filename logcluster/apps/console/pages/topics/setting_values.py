@@ -9,7 +9,7 @@ from typing import Final
 from logcluster.core.metadata.config_keys import DAY_MS, HOUR_MS, INT64_MAX, ConfigKey, parse_value
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.errors import InvalidConfig
-from logcluster.model.sizes import format_size
+from logcluster.model.text import count_text, format_size
 from logcluster.model.units import parse_duration_ms, parse_size_bytes
 
 NO_LIMIT: Final = "no limit"
@@ -25,7 +25,7 @@ def duration_text(span_ms: int) -> str:
     for unit, unit_ms in _TIME_UNITS:
         count, span_ms = divmod(span_ms, unit_ms)
         if count:
-            parts.append(f"{count:,} {unit}{'' if count == 1 else 's'}")
+            parts.append(count_text(count, unit))
     return " ".join(parts) or "0 seconds"
 
 
