@@ -7,7 +7,7 @@ from typing import Final
 
 from logcluster.cli.failures import CommandFailed
 
-_PACKAGES: Final = ("cryptography", "msgspec", "prometheus_client", "psutil", "rocksdict", "structlog")
+_PACKAGES: Final = ("cryptography", "msgspec", "psutil", "rocksdict", "structlog")
 
 
 def require_server_extra(what: str) -> None:

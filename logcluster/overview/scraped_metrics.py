@@ -1,27 +1,23 @@
-"""Parses the part of the Prometheus text format that `top` and the console need. Performs no I/O.
-
-prometheus-client is a server dependency, so this module does not use it. Lines that cannot be parsed are skipped,
-because a newer broker may expose more than this code understands.
-"""
+"""The metrics of a broker that `top`, `doctor` and the console need. Performs no I/O."""
 
 from __future__ import annotations
 
 import math
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
+
+from prometheus_client.parser import text_string_to_metric_families
 
 from logcluster.overview.steps import Steps, at_once
 
 Labels = tuple[tuple[str, str], ...]
 """Names and values, in order of name."""
 
-_SAMPLE: Final = re.compile(r"([a-zA-Z_:][a-zA-Z0-9_:]*)(?:\{(.*)\})? +(\S+)(?: +-?\d+)?")
-_LABEL: Final = re.compile(r'([a-zA-Z_][a-zA-Z0-9_]*)="((?:[^"\\]|\\.)*)"')
-_ESCAPED: Final = re.compile(r"\\(.)")
-_LINES_PER_STEP: Final = 1_000
-_TYPE_PREFIX: Final = "# TYPE "
+_NAME: Final = re.compile(r"(?:# TYPE )?(\w*)")
+_LINES_PER_STEP: Final = 250
 
 START_TIME: Final = "process_start_time_seconds"
 EVENT_LOOP_LAG: Final = "logcluster_event_loop_lag_seconds"
@@ -93,31 +89,15 @@ def parse_in_steps(text: str) -> Steps[Metrics]:
     for number, line in enumerate(text.splitlines(), 1):
         if number % _LINES_PER_STEP == 0:
             yield
-        if line.startswith(_TYPE_PREFIX):
-            name = line[len(_TYPE_PREFIX) :].partition(" ")[0]
-            if name in WANTED:
-                declared.add(name)
+        if (found := _NAME.match(line)) is None or found[1] not in WANTED:
             continue
-        if line.partition("{")[0].partition(" ")[0] not in WANTED:
-            continue
-        match = _SAMPLE.fullmatch(line.rstrip())
-        if match is None:
-            continue
-        try:
-            value = float(match[3])
-        except ValueError:
-            continue
-        if math.isfinite(value):
-            series.setdefault(match[1], {})[_labels(match[2] or "")] = value
+        declared.add(found[1])
+        with suppress(ValueError):  # one broken line must not hide the others
+            for family in text_string_to_metric_families(line):
+                for name, labels, value, *_ in family.samples:
+                    if math.isfinite(value):
+                        series.setdefault(name, {})[tuple(sorted(labels.items()))] = value
     return Metrics(series, frozenset(declared))
-
-
-def _labels(text: str) -> Labels:
-    return tuple(sorted((name, _ESCAPED.sub(_unescaped, value)) for name, value in _LABEL.findall(text)))
-
-
-def _unescaped(match: re.Match[str]) -> str:
-    return "\n" if match[1] == "n" else match[1]
 
 
 def increase(before: Metrics, after: Metrics, name: str, **labels: str) -> float | None:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from importlib.util import find_spec
 
 from logcluster.apps.worker.status import health_problems, readiness_problems
-from logcluster.cli.health_endpoints import METRICS, TEXT, HealthEndpoints
+from logcluster.cli.health_endpoints import METRICS, HealthEndpoints
 from logcluster.cli.worker.supervisor import Supervisor
 from logcluster.rpc.http import Answer
 
@@ -26,8 +25,6 @@ class Endpoints(HealthEndpoints):
         return readiness_problems(supervisor.views, is_stopping=supervisor.is_stopping) + supervisor.crashing_records
 
     def metrics(self) -> Answer:
-        if find_spec("prometheus_client") is None:
-            return HTTPStatus.NOT_IMPLEMENTED, TEXT, b"metrics require: pip install 'logcluster[worker]'\n"
         from logcluster.cli.worker.metrics import exposition
 
         supervisor = self._supervisor

@@ -75,7 +75,7 @@ def test_nothing_heavy_is_imported_or_compiled_again():
     assert loaded == {"logcluster.testing", "logcluster.testing.plugin"}
     import logcluster.model.ids
     assert "@pytest_ar" not in vars(logcluster.model.ids)
-    sys.modules["rocksdict"] = sys.modules["prometheus_client"] = None
+    sys.modules["rocksdict"] = None
 
 def test_without_the_extra(logcluster_cluster):
     pass
