@@ -13,7 +13,6 @@ from logcluster.apps.apply.document import Problem
 from logcluster.apps.apply.execution import Execution, Status
 from logcluster.apps.apply.spec import Kind
 from logcluster.cli.admin.acl_text import rule_json
-from logcluster.cli.client_advice import command_hint
 from logcluster.cli.command import CommandFailed
 from logcluster.cli.global_options import Settings
 from logcluster.cli.output import note, print_json
@@ -46,7 +45,6 @@ class Report:
     def refuse(self, problems: Iterable[Problem]) -> CommandFailed:
         """Print the problems in the order of their lines, and return the error with which the command ends."""
         found = sorted(dict.fromkeys(problems), key=lambda problem: problem.line or 0)
-        found = [problem._replace(hint=command_hint(problem.hint)) for problem in found]
         if self.settings.is_json:
             self._print_json(problems=[problem._asdict() for problem in found])
         else:

@@ -1,8 +1,4 @@
-"""Replaces the client's advice about the Python API with advice about the command line.
-
-Commands report the errors and warnings of the Python client. Those name arguments and methods, which the user of a
-command cannot use.
-"""
+"""Replaces the client's advice about the Python API with advice about the command line."""
 
 from __future__ import annotations
 
@@ -11,52 +7,45 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from logcluster.model.errors import OffsetOutOfRange
+from logcluster.model import error_reasons as reasons
+from logcluster.model.errors import LogClusterError, OffsetOutOfRange
 
-_OFFSET_HINT: Final = "`logcluster topic describe TOPIC` shows the first and last offsets of each partition"
-_HINTS: Final = {
-    "`on_out_of_range": _OFFSET_HINT,
-    OffsetOutOfRange.default_hint: _OFFSET_HINT,
-    "`seek": "to skip the batch, read its partition from a later offset with `logcluster consume -p N --from OFFSET`",
-    "`deliver_at_ms`": "use a --delay or --deliver-at that is at most one year from now",
-    "`buffer_size_bytes`": "send smaller records",
-    "`processing_timeout_ms`": "make the program that reads the output read faster",
-    "`schedule_id`": "list the schedule ids with `logcluster schedule ls`",
+_HINTS: Final[dict[object, str]] = {
+    reasons.POSITION_OUT_OF_RANGE: (
+        "`logcluster topic describe TOPIC` shows the first and last offsets of each partition"
+    ),
+    reasons.UNREADABLE_BATCH: (
+        "to skip the batch, read its partition from a later offset with `logcluster consume -p N --from OFFSET`"
+    ),
+    reasons.PROCESSING_TIMED_OUT: "make the program that reads the output read faster",
+    reasons.RECORD_EXCEEDS_BUFFER: "send smaller records",
+    reasons.PARTITION_OUT_OF_RANGE: (
+        "choose an existing partition, or omit --partition and --keep-partitions; if it was just added, try again"
+    ),
+    reasons.SCHEDULED_TOO_FAR_AHEAD: "use a --delay or --deliver-at that is at most one year from now",
+    reasons.INVALID_SCHEDULE_ID: "list the schedule ids with `logcluster schedule ls`",
 }
-"""A hint that contains the key is replaced entirely."""
-_TERMS: Final = {
-    "`delivery_timeout_ms`": "--timeout",
-    "omit `partition`": "omit --partition and --keep-partitions",
-    "ttl_ms must be at least 1,": "--ttl must be at least 1ms,",
-}
-_REPORTED_AS_ERRORS: Final = ("is suspended until", f"retrying: {OffsetOutOfRange.__name__}")
-"""Parts of warnings that only repeat the error with which the command exits."""
 
 
-def command_message(message: str) -> str:
-    """Return a message with options in place of Python arguments."""
-    for term, option in _TERMS.items():
-        message = message.replace(term, option)
-    return message
-
-
-def command_hint(hint: str) -> str:
+def command_hint(error: LogClusterError) -> str:
     """Return a hint that the user of a command can follow."""
-    return next((advice for part, advice in _HINTS.items() if part in hint), command_message(hint))
+    if isinstance(error, ExceptionGroup) and isinstance(cause := error.exceptions[0], LogClusterError):
+        return command_hint(cause)  # `RecordsLost`
+    if error.hint == OffsetOutOfRange.default_hint:
+        return _HINTS[reasons.POSITION_OUT_OF_RANGE]
+    return _HINTS.get(error.facts.get("reason"), error.hint)
 
 
 @contextmanager
 def client_warnings_for_commands() -> Iterator[None]:
-    """Omit or reword the warnings that the client logs while the block runs."""
+    """While the block runs, omit the client's warnings that only repeat the error with which the command exits."""
+
+    def is_shown(record: logging.LogRecord) -> bool:
+        return not getattr(record, "precedes_error", False)
+
     logger = logging.getLogger("logcluster.client")
-    logger.addFilter(_reword)
+    logger.addFilter(is_shown)
     try:
         yield
     finally:
-        logger.removeFilter(_reword)
-
-
-def _reword(record: logging.LogRecord) -> bool:
-    text = record.getMessage()
-    record.msg, record.args = command_message(text), ()
-    return not any(part in text for part in _REPORTED_AS_ERRORS)
+        logger.removeFilter(is_shown)

@@ -17,7 +17,7 @@ from typing import Any, Final
 import typer
 from typer.models import ParameterInfo
 
-from logcluster.cli.client_advice import client_warnings_for_commands, command_hint, command_message
+from logcluster.cli.client_advice import client_warnings_for_commands, command_hint
 from logcluster.cli.completion import BY_PARAMETER
 from logcluster.cli.failures import (
     CommandFailed as CommandFailed,
@@ -188,7 +188,7 @@ def report_error(settings: Settings, error: LogClusterError) -> None:
 
 
 def _print_error(settings: Settings, error: LogClusterError) -> None:
-    message, hint = command_message(error.message), command_hint(error.hint)
+    message, hint = error.message, command_hint(error)
     if settings.is_json:
         document = {
             "error": {

@@ -476,7 +476,12 @@ class Consumer(Generic[Value_co, Key_co]):
                 self._deliveries.left_place(state, is_gone=True)
                 return
             if state.is_waiting_for_seek:
-                logger.warning("%s is suspended until the next seek: %s", state.name, chunk.error.message)
+                logger.warning(
+                    "%s is suspended until the next seek: %s",
+                    state.name,
+                    chunk.error.message,
+                    extra={"precedes_error": True},
+                )
             state.raised_error = type(chunk.error)
             raise chunk.error
         try:

@@ -45,6 +45,7 @@ from logcluster.client.sending.routes import Routes
 from logcluster.client.sending.sender import Sender
 from logcluster.client.sending.side_sender import SideSender
 from logcluster.client.sending.unrouted import Fields, UnroutedRecords
+from logcluster.model.error_reasons import RECORD_EXCEEDS_BUFFER
 from logcluster.model.errors import (
     BufferFull,
     InvalidRequest,
@@ -705,19 +706,21 @@ class Producer(Generic[Value, Key]):
 
     def _refuse(self, size_bytes: int, *, has_waited: bool = False) -> None:
         self._check_open()
-        message, hint = (
-            (
-                f"the producer's buffer is full: {self._accumulator.buffered_size_bytes} bytes are waiting for "
-                "acknowledgement"
-            ),
-            None,
-        )
+        facts = {"size_bytes": size_bytes, "buffer_size_bytes": self._buffer_size_bytes}
         if size_bytes > self._buffer_size_bytes:
-            message = f"a record of {size_bytes} bytes does not fit into a buffer of {self._buffer_size_bytes} bytes"
-            hint = "increase `buffer_size_bytes`, or send smaller records"
-        elif has_waited:
-            hint = "the brokers acknowledge too slowly: see `logcluster cluster health` and `logcluster quota ls`"
-        raise BufferFull(message, hint=hint, size_bytes=size_bytes, buffer_size_bytes=self._buffer_size_bytes)
+            raise BufferFull(
+                f"a record of {size_bytes} bytes does not fit into a buffer of {self._buffer_size_bytes} bytes",
+                hint="increase `buffer_size_bytes`, or send smaller records",
+                reason=RECORD_EXCEEDS_BUFFER,
+                **facts,
+            )
+        hint = "the brokers acknowledge too slowly: see `logcluster cluster health` and `logcluster quota ls`"
+        raise BufferFull(
+            f"the producer's buffer is full: {self._accumulator.buffered_size_bytes} bytes are waiting for "
+            "acknowledgement",
+            hint=hint if has_waited else None,
+            **facts,
+        )
 
     async def _wait_for_space(self, value: Any, key: Any = None) -> None:
         await self._wait_for_bytes(RECORD_OVERHEAD_BYTES + len(key or b"") + len(value or b""))

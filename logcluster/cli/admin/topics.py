@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -249,10 +249,9 @@ def _note_capped_minimum(values: dict[str, str], row: dict[str, object]) -> None
         note(f"note: min.insync.replicas={wanted} exceeds the replication factor, so the effective value is {replicas}")
 
 
-def _shape(row: dict[str, object]) -> str:
+def _shape(row: dict[str, Any]) -> str:
     """For example, `6 partitions x 1 replica`."""
-    counts = {"partition": row["partitions"], "replica": row["replication_factor"]}
-    return " x ".join(count_text(count, noun) for noun, count in counts.items())
+    return f"{count_text(row['partitions'], 'partition')} x {count_text(row['replication_factor'], 'replica')}"
 
 
 async def _confirm(settings: Settings, name: str, *, yes: bool) -> None:

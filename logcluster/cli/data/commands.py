@@ -354,6 +354,8 @@ def _timing(delay: str | None, deliver_at: str | None, ttl: str | None) -> dict[
         timing["deliver_at_ms"] = time_ms(deliver_at, now_ms=SystemClock().now_ms())
     if ttl is not None:
         timing["ttl_ms"] = duration_ms(ttl)
+        if not timing["ttl_ms"]:
+            raise typer.BadParameter("--ttl must be at least 1ms")
     return timing
 
 

@@ -85,6 +85,7 @@ async def consume(settings: Settings, options: ConsumeOptions) -> None:
         try:
             await _print_records(settings, client, options, await _range(client, options))
         except OffsetOutOfRange as error:
+            error.facts.pop("reason", None)  # the hints here are more specific than `command_hint`
             if options.start.looks_like_a_time:
                 raise OffsetOutOfRange(error.message, hint=options.start.hint, **error.facts) from error
             if "partition" in error.facts:  # raised by the consumer, with advice for a program

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 import typer
 
+from logcluster.cli.client_advice import command_hint
 from logcluster.cli.command import CommandFailed, ExitCode, exit_code_of
 from logcluster.cli.connection import open_client
 from logcluster.cli.data.csv_records import CsvOptions, CsvReader, Numbered
@@ -338,7 +339,7 @@ def _report(settings: Settings, options: ProduceOptions, tally: Tally, *, second
     error = tally.first_error
     if error is not None:
         doubt = f", {tally.unknown} of them with an unknown outcome" if tally.unknown else ""
-        why, hint = error.message, error.hint
+        why, hint = error.message, command_hint(error)
         if isinstance(error, RequestTimedOut):
             why = "timed out waiting for the acknowledgement"
             hint = _TIMEOUT_HINT if hint in {"", error.default_hint} else hint

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from logcluster.client.fetching.subscription import PartitionState
 from logcluster.client.record_columns import NO_COLUMNS, RecordColumns
 from logcluster.client.records import Headers
+from logcluster.model.error_reasons import UNREADABLE_BATCH
 from logcluster.model.errors import CorruptMessage, LogClusterError
 from logcluster.record.columns import decode_columns
 from logcluster.record.committed import AbortedFilter
@@ -27,7 +28,9 @@ def placed(error: LogClusterError, state: PartitionState, offset: int, *, hint: 
     """A copy of the error that names the partition and offset. `hint` replaces the generic hint for corrupt data."""
     text = f"topic {state.topic!r}, partition {state.partition}, from offset {offset}: {error.message}"
     facts = {**error.facts, "topic": state.topic, "partition": state.partition, "offset": offset}
-    return type(error)(text, hint=hint if error.hint in {"", CorruptMessage.default_hint} else error.hint, **facts)
+    if error.hint not in {"", CorruptMessage.default_hint}:
+        return type(error)(text, hint=error.hint, **facts)
+    return type(error)(text, hint=hint, **{"reason": UNREADABLE_BATCH, **facts})
 
 
 class Chunk:

@@ -29,6 +29,7 @@ from logcluster.client.metadata_cache import Leader
 from logcluster.client.offsets import isolation_to_wire, look_up_each
 from logcluster.client.records import Timestamp, normalize_point
 from logcluster.client.throttling import Throttling, retry_after_ms
+from logcluster.model.error_reasons import POSITION_OUT_OF_RANGE
 from logcluster.model.errors import (
     CorruptMessage,
     LeaderNotAvailable,
@@ -468,6 +469,7 @@ class Fetcher:
         """Raise the error, and read the partition no more until the user seeks."""
         if isinstance(error, OffsetOutOfRange):
             error = OffsetOutOfRange(error.message, hint=self.out_of_range_hint(state), **error.facts)
+            error.facts["reason"] = POSITION_OUT_OF_RANGE
         state.not_before_ms = UNTIL_SEEK_MS
         self.stalls.forget(state.name)
         self._queue_error(state, error)

@@ -34,6 +34,7 @@ from logcluster.client.group.output_gate import OutputGate
 from logcluster.client.group.processing import Processing
 from logcluster.client.group.revocations import read_refusal
 from logcluster.client.records import RecordsLost, normalize_point
+from logcluster.model.error_reasons import PROCESSING_TIMED_OUT
 from logcluster.model.errors import (
     FencedMemberEpoch,
     LogClusterError,
@@ -217,6 +218,7 @@ class Assignment(PartitionSource):
             RequestTimedOut(
                 f"the application did not request records within {limit_ms} ms, so the consumer has left the group",
                 hint="increase `processing_timeout_ms`, or do less work per record",
+                reason=PROCESSING_TIMED_OUT,
             )
         )
 

@@ -8,6 +8,7 @@ from logcluster.client.connections import Stubs
 from logcluster.client.context import Context
 from logcluster.client.coordinators import Coordinators, Method
 from logcluster.client.retry import Doubt
+from logcluster.model.error_reasons import INVALID_SCHEDULE_ID
 from logcluster.model.errors import InvalidRequest, LogClusterError, UnknownTopicOrPartition
 from logcluster.wire.gen.logcluster.v1 import schedules_pb2 as pb
 from logcluster.wire.status import error_from_detail
@@ -49,6 +50,7 @@ class ScheduleId(NamedTuple):
                 f"{text!r} is not a valid schedule id",
                 hint="use the `schedule_id` from the acknowledgement of the scheduled record; a recurring schedule is "
                 "shown with `describe_recurring` and removed with `delete`",
+                reason=INVALID_SCHEDULE_ID,
             )
         return found
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from logcluster.model.error_reasons import SCHEDULED_TOO_FAR_AHEAD
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.limits import MESSAGE_ID_SIZE_BYTES_MAX, SCHEDULE_AHEAD_MS_MAX
 from logcluster.record.priority import PRIORITY_MAX
@@ -42,7 +43,9 @@ class Timing(NamedTuple):
             deliver_at_ms = now_ms + delay_ms
         if deliver_at_ms is not None and deliver_at_ms > now_ms + SCHEDULE_AHEAD_MS_MAX:
             raise InvalidRequest(
-                "a record can be scheduled at most one year ahead", hint="`deliver_at_ms` is in milliseconds since 1970"
+                "a record can be scheduled at most one year ahead",
+                hint="`deliver_at_ms` is in milliseconds since 1970",
+                reason=SCHEDULED_TOO_FAR_AHEAD,
             )
         return deliver_at_ms
 

@@ -489,7 +489,7 @@ class PartitionQueue:
                 self.close_batch()
             self._give_up(
                 batch,
-                batch.last_error or LeaderNotAvailable("the batch could not be sent within `delivery_timeout_ms`"),
+                batch.last_error or LeaderNotAvailable("the batch could not be sent within the delivery timeout"),
             )
 
     def retire(self, error: LogClusterError) -> None:

@@ -11,6 +11,7 @@ from logcluster.client.sending.accumulator import Accumulator, PartitionQueue
 from logcluster.client.sending.arguments import PLAUSIBLE_TIMESTAMP_MS_MAX, checked_partition
 from logcluster.client.sending.batch import Batch, Part
 from logcluster.client.sending.partitioner import StickyPartition, key_hash, key_hash_of
+from logcluster.model.error_reasons import PARTITION_OUT_OF_RANGE
 from logcluster.model.errors import UnknownTopicOrPartition
 from logcluster.model.limits import MESSAGE_SIZE_BYTES_DEFAULT
 from logcluster.model.probes import probe
@@ -107,6 +108,7 @@ class Route:
             raise UnknownTopicOrPartition(
                 f"topic {self.topic!r} has partitions 0 to {self.known_count - 1}, not {partition}",
                 hint="choose an existing partition, or omit `partition`; if it was just added, send the record again",
+                reason=PARTITION_OUT_OF_RANGE,
                 topic=self.topic,
                 partition=partition,
             )

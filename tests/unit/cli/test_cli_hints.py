@@ -20,7 +20,6 @@ from compatibility.public_names import choices
 from support.source_code import modules_containing
 from typer.testing import CliRunner
 
-from logcluster.cli import client_advice
 from logcluster.cli.admin import brokers
 from logcluster.cli.app import app
 from logcluster.devcluster.layout import dev_ports
@@ -227,12 +226,3 @@ def test_broker_unregister_forgets_the_broker(monkeypatch):
 )
 def test_a_wrong_command_is_noticed(extract, text, problem):
     assert [found for one in extract(text, "") if (found := problem_of(one))] == [problem]
-
-
-def test_the_client_still_gives_the_advice_that_commands_replace() -> None:
-    """`client_advice` recognizes it by its text, so rewording it would show Python advice in commands again."""
-    paths = [path for folder in ("client", "model", "broker") for path in (ROOT / "logcluster" / folder).rglob("*.py")]
-    source = "\n".join(path.read_text(encoding="utf-8") for path in paths)
-    phrases = [*client_advice._HINTS, *client_advice._TERMS, client_advice._REPORTED_AS_ERRORS[0]]
-
-    assert [phrase for phrase in phrases if phrase not in source] == []

@@ -267,6 +267,7 @@ def test_empty_value_is_a_tombstone_only_when_asked_for(
         ["--format", "json", "--tombstone"],
         ["--format", "json", "--keep-partitions", "-p", "0"],
         ["--keep-partitions"],
+        ["--ttl", "0s"],
         ["--header", "source"],
     ],
     ids=" ".join,

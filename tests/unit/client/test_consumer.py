@@ -10,6 +10,7 @@ import pytest
 from support.client.consumers import fill, make
 from support.client.fake_cluster import FakeCluster, ModelPartition, lost
 
+from logcluster.cli.client_advice import command_hint
 from logcluster.client.records import Timestamp
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
@@ -222,6 +223,7 @@ async def test_offset_that_is_gone_is_an_error_unless_told_otherwise() -> None:
     with pytest.raises(errors.OffsetOutOfRange) as caught:
         await values(cluster, start=10, until="end")
     assert caught.value.facts["partition"] == 0
+    assert "topic describe" in command_hint(caught.value)
     assert await values(cluster, start=10, until="end", on_out_of_range="earliest") == list(range(50, 100))
 
 

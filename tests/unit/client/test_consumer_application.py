@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from support.client.fake_cluster import FakeCluster
 
+from logcluster.cli.client_advice import command_hint
 from logcluster.client.consumer import Consumer
 from logcluster.client.loop_yield import LOOP_HELD_MS_MAX, RUN_RECORDS_MAX, LoopYield
 from logcluster.model import errors
@@ -193,6 +194,7 @@ async def test_a_damaged_record_is_named_and_the_way_behind_it() -> None:
         with pytest.raises(errors.CorruptMessage, match="topic 't', partition 0, from offset 10: ") as caught:
             await consumer.read(10)
         assert caught.value.facts["offset"] == 10 and "seek(20" in caught.value.hint
+        assert "--from OFFSET" in command_hint(caught.value)
         await consumer.seek(20, partition=0)
         assert [record.offset for record in await consumer.read(10)] == list(range(20, 30))
 

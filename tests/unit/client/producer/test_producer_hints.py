@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from support.client.fake_cluster import FakeCluster
 
+from logcluster.cli.client_advice import command_hint
 from logcluster.client.records import RecordsLost
 from logcluster.model.errors import BufferFull, MessageTooLarge, RequestTimedOut, ShuttingDown, UnknownTopicOrPartition
 
@@ -29,3 +30,4 @@ async def test_waiting_is_no_advice_for_a_record_larger_than_the_buffer() -> Non
         with pytest.raises(BufferFull, match="does not fit") as caught:
             await producer.send("t", bytes(200))
     assert "send()" not in caught.value.hint
+    assert command_hint(caught.value) == command_hint(RecordsLost("lost", [caught.value])) == "send smaller records"

@@ -12,6 +12,7 @@ from support.client.fake_cluster import FakeCluster, lost
 from support.client.trace_reading import Spans
 from support.client.transaction_cluster import TransactionCluster
 
+from logcluster.cli.client_advice import command_hint
 from logcluster.client.records import RecordAck, RecordsLost, ScheduleAck
 from logcluster.client.schedules.calls import ScheduleId
 from logcluster.model import errors
@@ -163,8 +164,9 @@ async def test_times_that_make_no_sense_are_refused(options: dict[str, Any]) -> 
 @pytest.mark.parametrize("text", ["", "t-0-5", "t-0-5-xy", "t-a-5-" + "0" * 32, "-0-5-" + "0" * 32, None])
 async def test_what_is_no_id_cancels_nothing(text: Any) -> None:
     async with Cluster().client() as client, client.producer() as producer:
-        with pytest.raises(errors.InvalidRequest, match="not a valid schedule id"):
+        with pytest.raises(errors.InvalidRequest, match="not a valid schedule id") as caught:
             await producer.cancel(text)
+    assert "schedule ls" in command_hint(caught.value)
 
 
 @pytest.mark.parametrize("place", ["t-1", "gone-0"])
