@@ -3,7 +3,8 @@
 The leader is looked up again for every attempt. If this broker is the leader, the request is handled without an RPC.
 
 Invariant: an error is definite only if no attempt can have been applied. If one attempt has an unknown outcome, a
-later rejection proves nothing about it, so the caller receives an error that is not definite.
+later rejection proves nothing about it, so the caller receives an error that is not definite. A caller to which earlier
+attempts do not matter turns this off in its `RetryPolicy`.
 """
 
 from __future__ import annotations
@@ -50,12 +51,13 @@ class RetryPolicy:
         attempt_timeout_ms: the timeout of the first attempt, so that an unresponsive leader that has been replaced does
             not use up the deadline. It doubles after every timeout, so that a slow leader can finish. With None, only
             the deadline limits an attempt.
-        unknown_outcome: raised instead of a definite error if an earlier attempt may have been applied.
+        unknown_outcome: raised instead of a definite error if an earlier attempt may have been applied. With None, the
+            error of the last attempt is raised, which suits reads and idempotent requests.
     """
 
     backoff_ms: int
     attempt_timeout_ms: int | None = None
-    unknown_outcome: type[RequestTimedOut | Disconnected] = RequestTimedOut
+    unknown_outcome: type[RequestTimedOut | Disconnected] | None = RequestTimedOut
 
 
 class Peers:
@@ -100,22 +102,23 @@ class Peers:
         called_ms = self._clock.monotonic_ms()
         deadline_ms = called_ms + timeout_ms
         attempt_ms_max = max(policy.attempt_timeout_ms or timeout_ms, 2 * self._latency_ms)
-        may_be_applied = False
+        unknown_outcome: type[RequestTimedOut | Disconnected] | None = None  # set once an attempt may be applied
         while True:
             if is_late():
-                raise late_request(policy.unknown_outcome) if may_be_applied else late_request()
+                raise late_request(unknown_outcome) if unknown_outcome else late_request()
             began_ms = self._clock.monotonic_ms()
             attempt_ms = max(1, min(deadline_ms - began_ms, attempt_ms_max))
             try:
                 response = await self.call_once(await locate(), local=local, remote=remote, timeout_ms=attempt_ms)
             except LogClusterError as error:
                 if not is_retriable(error) or self._clock.monotonic_ms() + policy.backoff_ms >= deadline_ms:
-                    if may_be_applied and error.definite:
-                        raise policy.unknown_outcome(
+                    if unknown_outcome and error.definite:
+                        raise unknown_outcome(
                             f"an earlier attempt may have been applied; the last attempt failed: {error.message}"
                         ) from error
                     raise
-                may_be_applied = may_be_applied or not error.definite
+                if not error.definite:
+                    unknown_outcome = policy.unknown_outcome
             else:
                 self._latency_ms = self._clock.monotonic_ms() - called_ms
                 return response

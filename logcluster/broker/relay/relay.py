@@ -46,7 +46,6 @@ from logcluster.model.errors import (
     LogClusterError,
     QueueFull,
     QueueLocked,
-    QueueNotFound,
     TopicReadOnly,
     TransactionAborted,
 )
@@ -66,7 +65,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import light_queues_pb2 as pb, l
 from logcluster.wire.gen.logcluster.v1.schedules_pb2 import ScheduleRecordsRequest
 from logcluster.wire.transaction_identity import OUTCOME_TO_MESSAGE, transaction_to_message
 
-COUNT_POLICY: Final = RetryPolicy(backoff_ms=100, attempt_timeout_ms=2_000)
+COUNT_POLICY: Final = RetryPolicy(backoff_ms=100, attempt_timeout_ms=2_000, unknown_outcome=None)
 NOTIFY_TIMEOUT_MS: Final = 5_000
 
 
@@ -269,9 +268,8 @@ class BrokerRelay:
                 timeout_ms=REQUEST_DEADLINE_MS_DEFAULT,
                 is_retriable=lambda error: error.retriable and not self._is_gone(queue),
             )
-        except LogClusterError as error:
-            # `Peers` reports an unknown outcome if an earlier attempt had one, which does not matter for a count.
-            if self._is_gone(queue) or isinstance(error.__cause__, QueueNotFound):
+        except LogClusterError:
+            if self._is_gone(queue):
                 raise not_found(queue.virtual_host, queue.name) from None
             raise
 

@@ -39,7 +39,9 @@ from logcluster.wire.status import error_from_detail
 
 CALL_TIMEOUT_MS: Final = 6_000
 """Leaves the client time to take over through another broker before the session ends."""
-RETRY_POLICY: Final = RetryPolicy(backoff_ms=50, attempt_timeout_ms=2_000)
+RETRY_POLICY: Final = RetryPolicy(
+    backoff_ms=50, attempt_timeout_ms=2_000, unknown_outcome=None
+)  # every call is idempotent
 WATCH_PAUSE_MS: Final = 200
 
 
@@ -173,8 +175,6 @@ class Member:
                 is_retriable=is_transient,
             )
         except LogClusterError as error:
-            if isinstance(cause := error.__cause__, LogClusterError) and not is_transient(cause):
-                raise cause from None  # every call is idempotent, so an earlier attempt's outcome does not matter
             if is_transient(error):
                 raise BrokerNotAvailable(f"the group's coordinator is unavailable: {error.message}") from None
             raise

@@ -138,3 +138,8 @@ async def test_an_unknown_outcome_keeps_the_last_error_as_its_cause():
     with pytest.raises(RequestTimedOut, match="epoch 3 is fenced") as caught:
         await call(Cluster(Disconnected(), NotCoordinator(), rejection))
     assert caught.value.__cause__ is rejection
+
+
+async def test_a_policy_without_an_unknown_outcome_raises_the_last_error():
+    with pytest.raises(ProducerFenced):
+        await call(Cluster(Disconnected(), ProducerFenced()), policy=RetryPolicy(backoff_ms=10, unknown_outcome=None))
