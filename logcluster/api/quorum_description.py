@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-import grpc
-
 from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.raft.driver import RaftDriver
 from logcluster.broker.requests.admin.forwarding import FORWARDED_KEY
 from logcluster.core.raft.messages import Voter
 from logcluster.model.errors import NotController
-from logcluster.wire.gen.logcluster.v1 import metadata_pb2, metadata_pb2_grpc
+from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 
 QUORUM_TIMEOUT_MS: Final = 5_000
 
@@ -66,10 +64,4 @@ async def find_quorum(
         return described
     if is_forwarded:
         raise NotController("this node is not the active controller")
-
-    async def send(channel: grpc.aio.Channel, timeout: float) -> metadata_pb2.DescribeQuorumResponse:
-        stub: metadata_pb2_grpc.MetadataServiceAsyncStub = metadata_pb2_grpc.MetadataServiceStub(channel)
-        request = metadata_pb2.DescribeQuorumRequest()
-        return await stub.DescribeQuorum(request, timeout=timeout, metadata=((FORWARDED_KEY, "1"),))
-
-    return await client.call(send, timeout_ms=QUORUM_TIMEOUT_MS, retry_unknown=True)
+    return await client.describe_quorum(timeout_ms=QUORUM_TIMEOUT_MS, metadata=((FORWARDED_KEY, "1"),))

@@ -98,10 +98,7 @@ class ProducerSnapshots:
     def remove_between(self, start_offset: int, end_offset: int, *, count_max: int) -> None:
         """Remove the oldest snapshots that lie strictly between two offsets."""
         first, end = bisect_right(self._offsets, start_offset), bisect_left(self._offsets, end_offset)
-        for offset in self._offsets[first : min(end, first + count_max)]:
-            with suppress(FileNotFoundError):
-                self._filesystem.remove(join(self._directory, _name(offset)))
-            del self._offsets[first]
+        self._remove(self._offsets[first : min(end, first + count_max)])
 
     def _read(self, offset: int) -> bytes | None:
         data = read_whole(self._filesystem, join(self._directory, _name(offset)))

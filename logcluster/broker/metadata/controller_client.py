@@ -258,14 +258,16 @@ class ControllerClient:
 
         return await self.call(send, timeout_ms=timeout_ms, retry_unknown=False)
 
-    async def committed_offset(self, *, timeout_ms: int) -> int:
-        """Return the offset of the newest committed metadata. Raises as `call`."""
+    async def describe_quorum(
+        self, *, timeout_ms: int, metadata: tuple[tuple[str, str], ...] | None = None
+    ) -> metadata_pb2.DescribeQuorumResponse:
+        """Return the quorum as its leader sees it. `metadata` is that of the RPC. Raises as `call`."""
 
         async def send(channel: grpc.aio.Channel, timeout: float) -> metadata_pb2.DescribeQuorumResponse:
             stub: metadata_pb2_grpc.MetadataServiceAsyncStub = metadata_pb2_grpc.MetadataServiceStub(channel)
-            return await stub.DescribeQuorum(metadata_pb2.DescribeQuorumRequest(), timeout=timeout)
+            return await stub.DescribeQuorum(metadata_pb2.DescribeQuorumRequest(), timeout=timeout, metadata=metadata)
 
-        return (await self.call(send, timeout_ms=timeout_ms, retry_unknown=True)).commit_index
+        return await self.call(send, timeout_ms=timeout_ms, retry_unknown=True)
 
     async def allocate_producer_ids(self, *, timeout_ms: int = REQUEST_TIMEOUT_MS) -> tuple[int, int]:
         """Get a block of producer ids: the first one, and how many.

@@ -188,7 +188,7 @@ class Feed:
     async def _newest_map(self) -> TopicMap:
         """Another broker may already route by a change that this one has yet to learn of."""
         with suppress(LogClusterError):  # one misrouted record must not stop the others while there is no controller
-            offset = await self._environment.controller.committed_offset(timeout_ms=METADATA_WAIT_MS)
+            offset = (await self._environment.controller.describe_quorum(timeout_ms=METADATA_WAIT_MS)).commit_index
             await self._environment.metadata.wait_until(
                 lambda image: image.offset >= offset, timeout_ms=METADATA_WAIT_MS
             )
