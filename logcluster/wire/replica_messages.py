@@ -18,7 +18,10 @@ from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 
 Buffer = bytes | bytearray
 PartitionUpdate = tuple[int, bytes, int, int, int]
-"""Handle, record batches, high watermark, log start offset, log end offset."""
+"""Handle, record batches, high watermark, log start offset, log end offset.
+
+This and `ProgressReport` are plain tuples, because each named tuple would add over 1 % to the calls per batch.
+"""
 ProgressReport = tuple[int, int, int, int]
 """Handle, reported offset, log end offset, log start offset."""
 
@@ -38,34 +41,34 @@ _PROGRESS: Final = struct.Struct("!Iqqq")
 
 
 def has_fixed_fields(payload: Buffer) -> bool:
-    """Whether it is one of this file's two messages."""
+    """Whether the payload is one of the two fixed-layout messages, and not protobuf."""
     return bool(payload) and payload[0] == _FIXED_FIELDS
 
 
 def encode_data(partitions: Sequence[PartitionUpdate]) -> list[bytes]:
-    """What a leader has to tell of these partitions, as the parts of one message; batches are not copied."""
+    """Encode a leader's updates as the parts of one message, without copying the batches."""
     parts = [_DATA.pack(_FIXED_FIELDS, len(partitions))]
-    pack = _PARTITION.pack
     for handle, batches, high_watermark, log_start_offset, log_end_offset in partitions:
-        parts.append(pack(handle, high_watermark, log_start_offset, log_end_offset, len(batches)))
+        parts.append(_PARTITION.pack(handle, high_watermark, log_start_offset, log_end_offset, len(batches)))
         if batches:
             parts.append(batches)
     return parts
 
 
 def decode_data(payload: Buffer) -> list[PartitionUpdate]:
-    """Read what `encode_data` made.
+    """Decode a message from `encode_data`.
 
     Raises:
-        ValueError: it is damaged.
+        ValueError: the message is malformed.
     """
     source = payload if type(payload) is bytes else memoryview(payload)  # so that large batches are copied once
-    unpack, fields_size, position = _PARTITION.unpack_from, _PARTITION.size, _DATA.size
+    position = _DATA.size
     partitions: list[PartitionUpdate] = []
     try:
-        for _ in range(_DATA.unpack_from(payload)[1]):
-            handle, high_watermark, log_start_offset, log_end_offset, size = unpack(payload, position)
-            position += fields_size + size
+        _, partition_count = _DATA.unpack_from(payload)
+        for _ in range(partition_count):
+            handle, high_watermark, log_start_offset, log_end_offset, size = _PARTITION.unpack_from(payload, position)
+            position += _PARTITION.size + size
             batches = bytes(source[position - size : position]) if size else b""
             partitions.append((handle, batches, high_watermark, log_start_offset, log_end_offset))
     except struct.error:
@@ -76,35 +79,35 @@ def decode_data(payload: Buffer) -> list[PartitionUpdate]:
 
 
 def encode_reports(reports: Sequence[ProgressReport], credit_bytes: int) -> bytes:
-    """Write what `Reports` has."""
+    """Encode a follower's progress reports and the additional credit that it grants."""
     return _REPORTS.pack(_FIXED_FIELDS, credit_bytes) + b"".join(starmap(_PROGRESS.pack, reports))
 
 
 def decode_reports(payload: Buffer) -> Reports:
-    """Read what `encode_reports` made.
+    """Decode a message from `encode_reports`.
 
     Raises:
-        ValueError: it is damaged.
+        ValueError: the message is malformed.
     """
     if len(payload) < _REPORTS.size or (len(payload) - _REPORTS.size) % _PROGRESS.size:
         raise ValueError("a replica stream report has an invalid size")
     _, credit_bytes = _REPORTS.unpack_from(payload)
-    return tuple.__new__(Reports, ([*_PROGRESS.iter_unpack(payload[_REPORTS.size :])], credit_bytes))
+    return Reports(list(_PROGRESS.iter_unpack(payload[_REPORTS.size :])), credit_bytes)
 
 
 def read_request(payload: Buffer) -> pb.ReplicateRequest | Reports:
-    """Read what a follower sent.
+    """Decode a follower's message in either format.
 
     Raises:
-        ValueError, google.protobuf.message.DecodeError: it is damaged.
+        ValueError, google.protobuf.message.DecodeError: the message is malformed.
     """
     return decode_reports(payload) if has_fixed_fields(payload) else pb.ReplicateRequest.FromString(cast(Any, payload))
 
 
 def read_response(payload: Buffer) -> pb.ReplicateResponse | list[PartitionUpdate]:
-    """Read what a leader sent.
+    """Decode a leader's message in either format.
 
     Raises:
-        ValueError, google.protobuf.message.DecodeError: it is damaged.
+        ValueError, google.protobuf.message.DecodeError: the message is malformed.
     """
     return decode_data(payload) if has_fixed_fields(payload) else pb.ReplicateResponse.FromString(cast(Any, payload))

@@ -9,12 +9,9 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from logcluster.record.control import ControlRecord, ControlType
-
-_ABORT: Final = ControlType.ABORT
-"""A member of an enum takes long to look up."""
 
 
 class AbortedTransaction(NamedTuple):
@@ -44,15 +41,15 @@ class AbortedTransactions:
         return len(self._marker_offsets)
 
     def note(self, marker: ControlRecord) -> None:
-        """Take in the next marker of the log."""
-        if marker.control_type is _ABORT and marker.first_offset >= 0:
+        """Add the log's next marker to the index."""
+        if marker.control_type is ControlType.ABORT and marker.first_offset >= 0:
             self._producer_ids.append(marker.producer_id)
             self._first_offsets.append(marker.first_offset)
             self._marker_offsets.append(marker.offset)
         self.stable_offset = max(self.stable_offset, marker.stable_offset)
 
     def overlapping(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:
-        """Those with anything between the two offsets."""
+        """Return the aborted transactions that overlap the range between the two offsets."""
         marker_offsets, first_offsets, producer_ids = self._marker_offsets, self._first_offsets, self._producer_ids
         return [
             AbortedTransaction(producer_ids[index], first_offsets[index])
@@ -62,5 +59,5 @@ class AbortedTransactions:
 
     @property
     def columns(self) -> tuple[array[int], array[int], array[int]]:
-        """Everything but `stable_offset`, as it is written to disk."""
+        """The three columns, in their order on disk. They do not include `stable_offset`."""
         return self._producer_ids, self._first_offsets, self._marker_offsets

@@ -44,7 +44,7 @@ class AppendTimes:
         return len(self._periods) // _FIELDS
 
     def note(self, start_offset: int, end_offset: int, now_ms: int) -> None:
-        """These offsets were appended now, unless their times are known already."""
+        """Record that these offsets were appended now, unless their times are already known."""
         if end_offset <= self.end_offset:
             return
         if start_offset == self.end_offset and 0 <= now_ms - self._opened_ms <= PERIOD_MS:
@@ -57,7 +57,7 @@ class AppendTimes:
         self._opened_ms = now_ms
 
     def close_period(self) -> None:
-        """Later appends must not prolong the life of the present records."""
+        """Close the current period, so that later appends do not extend the retention of its records."""
         self._opened_ms = _CLOSED
 
     def complete(self, log_end_offset: int, now_ms: int) -> None:
@@ -89,7 +89,7 @@ class AppendTimes:
         return found
 
     def latest_ms(self, start_offset: int, end_offset: int, now_ms: int) -> int:
-        """The time by which all these offsets were stored. It is `now_ms` at most, and if it is unknown.
+        """Return the time by which all these offsets were stored: at most `now_ms`, and `now_ms` if it is unknown.
 
         A time in the future is from a wrong clock. The next credible period takes its place.
         """
@@ -102,7 +102,7 @@ class AppendTimes:
         return now_ms
 
     def earliest_ms(self, offset: int) -> int:
-        """A time before which this offset was not stored."""
+        """Return a lower bound for the time at which this offset was stored."""
         periods = self._periods
         position = _position(periods, offset)
         return periods[position + 1] if position < len(periods) else 0
@@ -132,7 +132,7 @@ class AppendTimes:
 
 
 def _position(periods: array[int], offset: int) -> int:
-    """Where the period of an offset begins in the array; its length if there is none."""
+    """Return the array index of an offset's period, or the array's length if there is none."""
     return _FIELDS * bisect_right(range(0, len(periods), _FIELDS), offset, key=periods.__getitem__)
 
 

@@ -18,9 +18,9 @@ from logcluster.model.limits import MIB
 CHUNK_SIZE_BYTES_MAX: Final = 1 * MIB
 WINDOW_CHUNKS: Final = 8
 CHUNKS_PER_SECOND: Final = 40
-"""Of a throttled copy. Its window therefore holds a fifth of a second."""
+"""The chunk rate of a throttled copy. Its window therefore holds a fifth of a second."""
 BURST_MS: Final = 200
-"""After a pause, the bytes of this much time may pass at once."""
+"""The token bucket's capacity, as time at the throttle's rate."""
 
 
 def copy_throttle(registration: PartitionRegistration, broker_id: int) -> int | None:
@@ -32,7 +32,7 @@ def copy_throttle(registration: PartitionRegistration, broker_id: int) -> int | 
 
 
 def chunk_size_bytes(bytes_per_second: int) -> int:
-    """How much is sent at a time at this throttle (0: unlimited). A larger batch is sent whole."""
+    """Return the chunk size for this throttle (0: unlimited). A larger batch is sent whole."""
     if not bytes_per_second:
         return CHUNK_SIZE_BYTES_MAX
     return max(1, min(CHUNK_SIZE_BYTES_MAX, bytes_per_second // CHUNKS_PER_SECOND))

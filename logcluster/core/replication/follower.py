@@ -1,12 +1,19 @@
-"""The decisions of a partition's follower: where it resumes, what it truncates, and what it knows to be committed.
+"""The follower of a partition: where it resumes, what it truncates, and what it knows to be committed.
 
-Truncation uses only leader epochs, never the high watermark (KIP-101). If the follower does not know the leader's
-epoch, it truncates to the end of its largest smaller epoch and sends its position again (KIP-279). The high watermark
-is the leader's, limited to this log's end. It decreases only together with a truncation, which
-`guard` allows only after an unclean election.
+After a leader change, the new leader keeps its whole log. Each follower subscribes with its log end offset and the
+leader epoch of its last record. If that epoch ends earlier in the leader's log, or is missing from it, the leader
+responds with its own largest epoch that is not newer, and the end offset of that epoch. The follower truncates to the
+lower of the two logs' end offsets for that epoch (KIP-101). If it does not know the epoch, it truncates to the end of
+its own largest older one (KIP-279). It then subscribes again, until the logs agree.
 
-Related modules: `model.epochs` holds the history, and `broker.replication.stream` communicates with the leader. The
-rules are in docs/protocol/replication.md. An offset out of range is never fatal (KAFKA-7414).
+This removes only records that the new leader lacks. After a clean election, those were never committed (see `leader`).
+If a truncation would nevertheless remove committed records, `guard` refuses it, unless an operator gave them up.
+
+A follower never truncates to its high watermark. That is the leader's, capped at the follower's log end offset, and it
+arrives late: records above it may already be acknowledged. It decreases only with a truncation.
+
+Related modules: `model.epochs` holds the epoch history, and `broker.replication.stream` communicates with the leader.
+The rules are in docs/protocol/replication.md. An offset out of range is never fatal (KAFKA-7414).
 """
 
 from __future__ import annotations
@@ -20,9 +27,7 @@ from logcluster.model.probes import probe
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Position:
-    """The position from which a follower fetches: its log end, and the epoch of its last record (None for an empty
-    log).
-    """
+    """Where a follower resumes: its log end offset, and the leader epoch of its last record (None if there is none)."""
 
     fetch_offset: int
     last_epoch: int | None
@@ -31,9 +36,7 @@ class Position:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Truncate:
-    """Truncate the log to `offset` and subscribe again. `is_below_high_watermark` occurs only after an unclean
-    election.
-    """
+    """Truncate the log to `offset` and subscribe again. Only an unclean election truncates below the high watermark."""
 
     offset: int
     is_below_high_watermark: bool
@@ -73,19 +76,19 @@ class FollowerState:
         self.partition_epoch = partition_epoch
         self.high_watermark = high_watermark
         self.leader_end_offset = 0
-        """The leader's log end as last heard, for lag."""
+        """The last log end offset that the leader sent, used to calculate the lag."""
 
     def position(self, history: LeaderEpochHistory, *, log_start_offset: int, log_end_offset: int) -> Position:
-        """Say where to go on.
+        """Return the position to subscribe with.
 
-        The epoch is that of the last record *in the log*: an epoch assigned at the log end wrote nothing yet.
+        Its epoch is that of the last record in the log. The history may end with a newer epoch that has no records.
         """
         last_epoch = history.epoch_at(log_end_offset - 1) if log_end_offset > log_start_offset else None
         return Position(fetch_offset=log_end_offset, last_epoch=last_epoch, log_start_offset=log_start_offset)
 
     def on_leader_high_watermark(self, high_watermark: int, log_end_offset: int) -> bool:
-        """Learn what is committed; returns whether this replica's knowledge moved. It never goes back."""
-        known = high_watermark if high_watermark < log_end_offset else log_end_offset
+        """Adopt the leader's high watermark, up to the local log end offset. Return whether it advanced."""
+        known = min(high_watermark, log_end_offset)
         if known <= self.high_watermark:
             return False
         self.high_watermark = known
@@ -94,9 +97,10 @@ class FollowerState:
     def on_diverging_epoch(
         self, leader_end: EpochEnd, history: LeaderEpochHistory, *, log_start_offset: int, log_end_offset: int
     ) -> FollowerDecision:
-        """The leader's history differs after `leader_end`: find the cut. Whether it was final shows when asking again.
+        """Decide where to truncate, given the leader's end offset for the diverging epoch.
 
-        Neither the high watermark nor the log start may be taken from such an answer.
+        The next subscription shows whether the logs then agree. Until they do, the caller must not adopt the leader's
+        high watermark or log start offset.
         """
         offset, _ = history.truncation_offset(leader_end, log_end_offset)
         if offset < log_start_offset:
@@ -111,7 +115,11 @@ class FollowerState:
     def on_out_of_range(
         self, *, leader_log_start_offset: int, leader_log_end_offset: int, log_end_offset: int
     ) -> FollowerDecision:
-        """The leader has nothing at this log's end: cut to its end, or start over at its start, or it was a race."""
+        """Decide how to continue when the fetch offset is outside the leader's log.
+
+        A follower that is ahead truncates to the leader's log end offset. One that is behind restarts at the leader's
+        log start offset. Otherwise, the response is outdated.
+        """
         if log_end_offset > leader_log_end_offset:
             probe("replication.follower.truncated_beyond_leader_end")
             return self._truncate(leader_log_end_offset)
@@ -145,11 +153,11 @@ class FollowerState:
         return Refuse(offset=decision.offset, holds_leader_log=leader_log_end_offset <= decision.offset)
 
     def on_truncated(self, log_end_offset: int) -> None:
-        """The log was cut or restarted; nothing beyond its end is known to be committed here."""
+        """Cap the high watermark at the new log end offset, after a truncation or restart."""
         self.high_watermark = min(self.high_watermark, log_end_offset)
 
     def on_metadata(self, *, partition_epoch: int) -> None:
-        """Committed metadata of the same leader epoch; an older version is ignored."""
+        """Apply committed metadata of the same leader epoch. An older partition epoch is ignored."""
         self.partition_epoch = max(self.partition_epoch, partition_epoch)
 
     def _truncate(self, offset: int) -> Truncate:
@@ -158,7 +166,7 @@ class FollowerState:
         return Truncate(offset=offset, is_below_high_watermark=offset < self.high_watermark)
 
     def check(self, log_end_offset: int) -> None:
-        """Check everything that must hold between calls.
+        """Check the invariants that hold between calls.
 
         Raises:
             InvariantViolation: the high watermark is beyond the log.
@@ -171,7 +179,7 @@ class FollowerState:
             )
 
     def describe(self) -> str:
-        """One line for transcripts."""
+        """Describe the state in one line, for transcripts."""
         return (
             f"follower of {self.leader_id} epoch={self.leader_epoch}/{self.partition_epoch} hw={self.high_watermark} "
             f"leader_end={self.leader_end_offset}"

@@ -14,12 +14,13 @@ from logcluster.model.disk_space_level import DiskSpaceLevel
 
 
 class ReplicaProgress:
-    """The progress that one remote replica has reported.
+    """The progress that one follower has reported.
 
-    `last_caught_up_ms` is the latest known time at which the replica held everything that the leader had *at that
-    time*. A mark (the leader's end offset and the time) is kept until the replica reaches it. This is Kafka's
-    previous-fetch rule, made independent of the number of reports in flight. Without it, a healthy follower would drop
-    out of the ISR under steady writes, because it is never exactly at the end.
+    `last_caught_up_ms` is the latest known time at which the replica had everything that the leader had *at that time*.
+    To find it, the leader records its log end offset and the time (`target_offset`, `target_ms`), and keeps them until
+    the replica reaches that offset. This is Kafka's previous-fetch rule, made independent of the number of reports in
+    flight. Without it, a healthy follower would drop out of the ISR under steady writes, because it is never exactly at
+    the log end offset.
     """
 
     __slots__ = (
@@ -32,29 +33,29 @@ class ReplicaProgress:
         "last_caught_up_ms",
         "log_end_offset",
         "log_start_offset",
-        "mark_ms",
-        "mark_offset",
         "reported_offset",
+        "target_ms",
+        "target_offset",
     )
 
-    def __init__(self, broker_id: int, *, last_caught_up_ms: int | None, mark_offset: int, now_ms: int) -> None:
+    def __init__(self, broker_id: int, *, last_caught_up_ms: int | None, target_offset: int, now_ms: int) -> None:
         self.broker_id = broker_id
         self.broker_epoch: int | None = None
-        """Registration of the process that reports; None until its first report to this leader epoch."""
+        """The broker epoch of the reporting process. None until its first report in this leader epoch."""
         self.is_subscribed = False
-        """Whether it reports now; one that does not is not in sync just because nothing is written."""
+        """Whether it is replicating now. If not, it falls out of sync even while nothing is written."""
         self.is_copying = False
-        """Whether a move is still copying the log to it. It neither joins the ISR nor is waited for until then."""
+        """Whether a move is still copying the log to it. Until then, it cannot join the ISR or delay a commit."""
         self.disk_space = DiskSpaceLevel.PLENTY
-        """On its disk, as it last said."""
+        """The level that it last reported."""
         self.reported_offset = 0
         self.log_end_offset = 0
         self.log_start_offset = 0
         self.deleted_offset = 0
         """It has confirmed, in its latest subscription, that the records below this offset are durably deleted."""
         self.last_caught_up_ms = last_caught_up_ms
-        self.mark_offset = mark_offset
-        self.mark_ms = now_ms
+        self.target_offset = target_offset
+        self.target_ms = now_ms
 
 
 class ProposalKind(Enum):
@@ -64,7 +65,7 @@ class ProposalKind(Enum):
     SHRINK = "shrink"
     RECOVERED = "recovered"
     SETTLE = "settle"
-    """Nothing: the committed set again, for the newer partition epoch that no copy of an earlier proposal survives."""
+    """Proposes the committed ISR unchanged. The new partition epoch fences delayed requests of earlier proposals."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,18 +76,18 @@ class IsrProposal:
     leader_epoch: int
     partition_epoch: int
     members: tuple[tuple[int, int], ...]
-    """(broker id, broker epoch) of the whole new set, in assignment order."""
+    """The broker ID and broker epoch of each member of the new ISR, in assignment order."""
 
 
 class AlterReaction(Enum):
-    """The action that the driver takes after the controller has responded to a proposal."""
+    """The action that the caller takes after the controller has responded to a proposal."""
 
     APPLIED = "applied"
     RETRY = "retry"
     WAIT_FOR_METADATA = "wait for metadata"
     ROLLED_BACK = "rolled back"
     SETTLE = "settle"
-    """Refused, but an earlier copy may still be applied: the leader's new `pending` is to be sent instead."""
+    """Rejected, but an earlier attempt may still be applied. Send the new `LeaderState.pending` instead."""
     IGNORED = "ignored"
 
 

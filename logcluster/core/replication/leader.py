@@ -1,20 +1,20 @@
-"""The state and decisions of a partition's leader.
+"""The leader of a partition: when its high watermark advances, and when its ISR changes.
 
-It owns the progress of every remote replica, the committed ISR with at most one change in flight, and the high
-watermark.
+A record is committed when the high watermark passes it. Only then is a write with `acks=all` acknowledged, and only
+then can consumers read the record. The high watermark is the lowest *reported offset* of the leader and the *maximal
+ISR*. It advances only while the committed ISR has its minimum size, never decreases, and never passes the log end
+offset. Every replica that a clean election can choose therefore has every committed record.
 
-Invariants: the high watermark never decreases and never passes this log's end. It advances only while the committed ISR
-has its minimum size, and only to an offset that every member of the *maximal* ISR has reported. The maximal ISR is the
-committed one plus proposed additions, and a replica proposed for removal still counts. A pending change can therefore
-only make commits harder.
+A replica's reported offset is its flushed offset with `flush.mode=sync`, and its log end offset with `async`. This
+module treats both alike, also when it decides which replicas may join the ISR.
 
-A replica whose addition was rejected after an unknown outcome is in doubt and stays in the maximal ISR, because a copy
-of the proposal may still arrive when the replica is eligible again. Only a newer partition epoch resolves the doubt. A
-`SETTLE` proposal creates one.
+Only the controller changes the ISR. The leader proposes one change at a time, and cannot know when it takes effect. The
+maximal ISR is therefore the committed ISR plus the proposed additions, and a replica that is proposed for removal still
+counts. A pending change can only make the commit condition stricter.
 
-A report acknowledges that the replica holds everything below an offset. That is the flushed offset with
-`flush.mode=sync`, and the log end with `async`. This module treats both alike, and uses the same number to decide which
-replicas may join the ISR.
+If a proposal has an unknown outcome and its retry is rejected, the first request may still arrive late and be applied.
+The replicas that it adds stay in the maximal ISR until the partition epoch increases, because the controller then
+rejects that request. A `SETTLE` proposal increases it.
 
 Related modules: `broker.replication.leadership` carries out the decisions, and `follower` is the other role. Sources:
 KIP-497, KIP-841, KIP-903, KIP-966; kafka/cluster/Partition.scala and Replica.scala (behavior only).
@@ -47,9 +47,9 @@ from logcluster.model.invariants import InvariantViolation
 from logcluster.model.probes import probe
 
 PROPOSAL_BACKOFF_MS: Final = 200
-"""Pause after the controller refused a member, so that a stale view of the brokers does not become a busy loop."""
-_WORTH_RETRYING: Final = (NotController, OverloadedError, UnavailableError)
-"""Definite refusals that are about the controller asked or about a moment, not about the epochs in the request."""
+"""The pause after the controller rejects a member, so that stale broker metadata does not cause a busy loop."""
+_RETRIABLE_ERRORS: Final = (NotController, OverloadedError, UnavailableError)
+"""Definite errors that depend on which controller was asked, or when, and not on the epochs in the request."""
 
 
 class LeaderState:
@@ -57,21 +57,21 @@ class LeaderState:
 
     Args:
         registration: the committed state of the partition, which names this broker as leader.
-        log_end_offset: this log's end at the election, which is the start of this leader epoch.
-        reported_offset: the offset below which this replica's own log counts as held.
-        high_watermark: the value that this replica knew before. The election keeps it and never raises it.
+        log_end_offset: the log end offset at the election, which is the start offset of this leader epoch.
+        reported_offset: the leader's own reported offset.
+        high_watermark: the value that this replica knew before the election, which does not raise it.
     """
 
     __slots__ = (
-        "_active",
+        "_active_epochs",
         "_backoff_until_ms",
-        "_doubtful",
+        "_has_follower_low_on_space",
         "_has_unknown_outcome",
         "_impaired",
-        "_in_sync_remotes",
-        "_is_any_short_of_room",
-        "_outsiders",
+        "_maximal_isr_remotes",
+        "_out_of_sync_remotes",
         "_pending",
+        "_possibly_added",
         "_remotes",
         "committing_replicas",
         "deleted_offset",
@@ -115,47 +115,49 @@ class LeaderState:
         """The replicas that a move is adding do not count, so that writes continue while they catch up."""
         self.in_sync_replicas = registration.in_sync_replicas
         self.committing_replicas = registration.in_sync_replicas
-        """The in-sync replicas when the high watermark last moved; they may change again in the same turn."""
+        """The ISR at the last advance of the high watermark. The current ISR may have changed in the same turn."""
         self.epoch_start_offset = log_end_offset
         self.log_end_offset = log_end_offset
         self.reported_offset = reported_offset
         self.high_watermark = min(high_watermark, log_end_offset)
         self.deleted_offset = 0
-        """Of the latest deletion by a client in this leader epoch. A replica must confirm it to join the ISR."""
+        """The offset of the latest DeleteRecords in this leader epoch. A replica must confirm it to join the ISR."""
         self.min_in_sync_replicas = settings.min_in_sync_replicas
         self.replica_lag_time_ms_max = settings.replica_lag_time_ms_max
-        self._active = settings.active_broker_epochs
+        self._active_epochs = settings.active_broker_epochs
         self._impaired = settings.impaired
         self._pending: IsrProposal | None = None
         self._has_unknown_outcome = False
-        self._doubtful: tuple[int, ...] = ()
+        """Whether an earlier request with the pending proposal may still be applied."""
+        self._possibly_added: tuple[int, ...] = ()
+        """The replicas that a delayed request could still add to the ISR."""
         self._backoff_until_ms = 0
         self._remotes: dict[int, ReplicaProgress] = {}
-        self._in_sync_remotes: tuple[ReplicaProgress, ...] = ()
-        self._outsiders: tuple[ReplicaProgress, ...] = ()
+        self._maximal_isr_remotes: tuple[ReplicaProgress, ...] = ()
+        self._out_of_sync_remotes: tuple[ReplicaProgress, ...] = ()
         self.has_out_of_sync_replicas = False
-        """Whether any replica is outside the maximal in-sync set."""
-        self._is_any_short_of_room = False
+        """Whether any replica is outside the maximal ISR."""
+        self._has_follower_low_on_space = False
         self.has_full_member = False
-        """Whether some other in-sync replica takes no more data: it has to leave as soon as there is more."""
+        """Whether a follower in the maximal ISR has a full disk. It must leave the ISR after the next append."""
         self._set_replicas(self.replicas, now_ms)
 
-    # -- reads ---------------------------------------------------------------------------------------------------
+    # -- queries -------------------------------------------------------------------------------------------------
 
     @property
     def remotes(self) -> Mapping[int, ReplicaProgress]:
-        """Progress by broker id, in assignment order."""
+        """The progress of each follower by broker ID, in assignment order."""
         return self._remotes
 
     @property
     def pending(self) -> IsrProposal | None:
-        """The change in flight; the same object is sent again until an answer settles it."""
+        """The ISR change in flight. The same object is resent until its outcome is known."""
         return self._pending
 
     @property
     def maximal_in_sync_replicas(self) -> tuple[int, ...]:
-        """Every broker that is, or may already be, in the committed set (KIP-497)."""
-        return (self.local_broker_id, *(remote.broker_id for remote in self._in_sync_remotes))
+        """Every broker that is, or may already be, in the committed ISR (KIP-497)."""
+        return (self.local_broker_id, *(remote.broker_id for remote in self._maximal_isr_remotes))
 
     @property
     def effective_min_in_sync_replicas(self) -> int:
@@ -164,20 +166,20 @@ class LeaderState:
 
     @property
     def is_under_min(self) -> bool:
-        """Whether the committed in-sync set is smaller than it must be to commit anything."""
+        """Whether the committed ISR is too small for the high watermark to advance."""
         size = len(self.in_sync_replicas)
         return size < self.min_in_sync_replicas and size < self.replication_factor
 
     def check_can_commit(self) -> None:
-        """Refuse an append with acks=all that could not be committed now.
+        """Reject an append with `acks=all` that could not be committed now, before anything is written.
 
         Raises:
-            NotEnoughReplicas: the in-sync set is below the minimum; nothing was written.
-            DiskFull: as many replicas as are missing have no room for the records; nothing was written.
+            NotEnoughReplicas: the ISR is below its minimum size.
+            DiskFull: the ISR would be large enough, if it were not for followers with a full disk.
         """
         full = [remote.broker_id for remote in self._remotes.values() if remote.disk_space is DiskSpaceLevel.NONE]
-        taking = [member for member in self.in_sync_replicas if member not in full]
-        if len(taking) < self.effective_min_in_sync_replicas <= len({*self.in_sync_replicas, *full}):
+        writable = [member for member in self.in_sync_replicas if member not in full]
+        if len(writable) < self.effective_min_in_sync_replicas <= len({*self.in_sync_replicas, *full}):
             probe("replication.append.refused_for_full_followers")
             raise disk_full(full)
         if self.is_under_min:
@@ -187,21 +189,21 @@ class LeaderState:
             )
 
     def check_members_not_full(self) -> None:
-        """Raise `DiskFull` if full disks leave fewer members than a commit needs; nothing was written."""
-        full = [remote.broker_id for remote in self._in_sync_remotes if remote.disk_space >= DiskSpaceLevel.FULL]
+        """Raise `DiskFull` if fewer ISR members have disk space than a commit needs."""
+        full = [remote.broker_id for remote in self._maximal_isr_remotes if remote.disk_space >= DiskSpaceLevel.FULL]
         if full and len(self.in_sync_replicas) - len(full) < self.effective_min_in_sync_replicas:
             raise disk_full(full)
 
     def has_isr_member_low_on_space(self) -> bool:
-        """Whether the disk of a follower that commits wait for is full, or nearly so."""
-        return any(remote.disk_space is not DiskSpaceLevel.PLENTY for remote in self._in_sync_remotes)
+        """Whether the disk of a follower in the maximal ISR is full, or nearly full."""
+        return any(remote.disk_space is not DiskSpaceLevel.PLENTY for remote in self._maximal_isr_remotes)
 
     def has_follower_low_on_space(self) -> bool:
-        """Whether a follower's disk is short of space, whether it is in sync or not."""
-        return self._is_any_short_of_room
+        """Whether any follower, in sync or not, is low on disk space."""
+        return self._has_follower_low_on_space
 
     def has_successor_with_space(self) -> bool:
-        """Could another in-sync replica lead and take what this one has no room for?"""
+        """Whether an in-sync follower has the disk space to take over as leader."""
         return any(
             remote.disk_space < DiskSpaceLevel.FULL
             and remote.is_subscribed
@@ -217,7 +219,7 @@ class LeaderState:
         return move.throttle_bytes_per_second
 
     def latest_offset(self) -> int:
-        """The high watermark, once this epoch has proved that it is not behind what readers saw before.
+        """Return the high watermark, provided that it is not below one that an earlier leader has returned.
 
         Raises:
             OffsetNotAvailable: the high watermark has not reached the start of this leader epoch.
@@ -231,11 +233,11 @@ class LeaderState:
     @property
     def electable_followers(self) -> list[int]:
         """The followers that a clean election can choose. Below the minimum ISR, any may be eligible."""
-        return list(self._remotes) if self.is_under_min else [remote.broker_id for remote in self._in_sync_remotes]
+        return list(self._remotes) if self.is_under_min else [remote.broker_id for remote in self._maximal_isr_remotes]
 
     @property
     def is_followed(self) -> bool:
-        """Whether every electable follower has subscribed in this epoch, and so has cut off what this log lacks."""
+        """Whether every electable follower has subscribed in this epoch, and so has truncated its divergent records."""
         return all(self._remotes[broker_id].broker_epoch is not None for broker_id in self.electable_followers)
 
     def replicas_lacking_deletion(self, offset: int, *, includes_eligible: bool = True) -> list[int]:
@@ -243,25 +245,25 @@ class LeaderState:
 
         Below the minimum ISR, any replica may be eligible for election.
         """
-        remotes = self._remotes.values() if includes_eligible and self.is_under_min else self._in_sync_remotes
+        remotes = self._remotes.values() if includes_eligible and self.is_under_min else self._maximal_isr_remotes
         return [remote.broker_id for remote in remotes if remote.deleted_offset < offset]
 
     # -- progress ------------------------------------------------------------------------------------------------
 
     def on_append(self, log_end_offset: int, now_ms: int) -> None:
-        """This log grew to `log_end_offset`; replicas that held everything were caught up until now."""
+        """Record an append to the leader's log. Followers at the previous log end offset were caught up until now."""
         before = self.log_end_offset
         if log_end_offset < before:
             raise InvariantViolation("a leader's log must never shrink", before=before, after=log_end_offset)
         for remote in self._remotes.values():
             if remote.reported_offset >= before and remote.is_subscribed:
                 remote.last_caught_up_ms = now_ms
-                remote.mark_offset = log_end_offset
-                remote.mark_ms = now_ms
+                remote.target_offset = log_end_offset
+                remote.target_ms = now_ms
         self.log_end_offset = log_end_offset
 
     def on_local_report(self, reported_offset: int, now_ms: int) -> bool:
-        """This broker holds everything below `reported_offset`; returns whether the high watermark moved."""
+        """Update the leader's own reported offset. Return whether the high watermark advanced."""
         if reported_offset <= self.reported_offset:
             return False
         if reported_offset > self.log_end_offset:
@@ -271,7 +273,7 @@ class LeaderState:
                 log_end_offset=self.log_end_offset,
             )
         self.reported_offset = reported_offset
-        return self._advance(now_ms)
+        return self._maybe_advance_high_watermark(now_ms)
 
     def on_replica_report(
         self,
@@ -282,43 +284,43 @@ class LeaderState:
         log_start_offset: int,
         now_ms: int,
     ) -> bool:
-        """A follower of this leader epoch reported; returns whether the high watermark moved.
+        """Update a follower's progress from its report. Return whether the high watermark advanced.
 
-        Reports of one process arrive in order and may go back only after a new subscription (`reset_replica`). A report
-        of an older process than the one heard last, or of a broker that is no replica, changes nothing.
+        The reports of one broker process arrive in order, and their offsets decrease only after a new subscription
+        (`reset_replica`). A report is ignored if its broker epoch is stale, or if the broker is not a replica.
         """
         remote = self._remotes.get(broker_id)
         if remote is None or (remote.broker_epoch is not None and broker_epoch < remote.broker_epoch):
             probe("replication.report.ignored")
             return False
-        own_end = self.log_end_offset
+        leader_end_offset = self.log_end_offset
         remote.is_subscribed = True
-        if reported_offset > own_end:
+        if reported_offset > leader_end_offset:
             raise InvariantViolation(
                 "a follower must not report more than its leader has",
                 broker_id=broker_id,
                 reported_offset=reported_offset,
-                log_end_offset=own_end,
+                log_end_offset=leader_end_offset,
             )
         remote.broker_epoch = broker_epoch
         # ablation progress-per-process: first reported_offset = max(remote.reported_offset, reported_offset)
         remote.reported_offset = reported_offset
         remote.log_end_offset = log_end_offset
         remote.log_start_offset = log_start_offset
-        if reported_offset >= own_end:
+        if reported_offset >= leader_end_offset:
             remote.last_caught_up_ms = now_ms
-            remote.mark_offset = own_end
-            remote.mark_ms = now_ms
-        elif reported_offset >= remote.mark_offset:
-            remote.last_caught_up_ms = remote.mark_ms
-            remote.mark_offset = own_end
-            remote.mark_ms = now_ms
+            remote.target_offset = leader_end_offset
+            remote.target_ms = now_ms
+        elif reported_offset >= remote.target_offset:
+            remote.last_caught_up_ms = remote.target_ms
+            remote.target_offset = leader_end_offset
+            remote.target_ms = now_ms
         if reported_offset <= self.high_watermark:
             return False
-        return self._advance(now_ms)
+        return self._maybe_advance_high_watermark(now_ms)
 
     def reset_replica(self, broker_id: int, *, broker_epoch: int) -> None:
-        """A follower subscribes anew: what an earlier stream or process reported counts no longer."""
+        """Discard a follower's progress when it subscribes, because it may have restarted or truncated its log."""
         remote = self._remotes.get(broker_id)
         if remote is None or (remote.broker_epoch is not None and broker_epoch < remote.broker_epoch):
             return
@@ -331,13 +333,13 @@ class LeaderState:
         remote.deleted_offset = 0
 
     def on_replica_deleted(self, broker_id: int, offset: int) -> None:
-        """A subscribed follower has confirmed a deletion."""
+        """Record that a follower has durably deleted the records below `offset`."""
         remote = self._remotes.get(broker_id)
         if remote is not None:
             remote.deleted_offset = max(remote.deleted_offset, offset)
 
     def on_replica_unsubscribed(self, broker_id: int, now_ms: int) -> None:
-        """The subscription of a replica ended: what it holds still counts, but its lag time runs from here on."""
+        """Record the end of a subscription. The follower's reported offset still counts, but its lag time starts."""
         remote = self._remotes.get(broker_id)
         if remote is None:
             return
@@ -348,39 +350,40 @@ class LeaderState:
         remote.is_subscribed = False
 
     def on_replica_disk_space(self, broker_id: int, disk_space: DiskSpaceLevel) -> None:
-        """A follower said what its disk has room for; one that takes no data is in sync while there is none for it."""
+        """Record a follower's disk space level. With a full disk, it stays in sync only until the next append."""
         remote = self._remotes.get(broker_id)
         if remote is not None:
             remote.disk_space = disk_space
-            self._derive_sets()
+            self._update_maximal_isr()
 
     def set_copying(self, broker_id: int, *, is_copying: bool) -> None:
-        """A move has started or finished copying the log to a replica."""
+        """Record that a move has started or finished copying the log to a replica."""
         remote = self._remotes.get(broker_id)
         if remote is not None:
             remote.is_copying = is_copying
 
     def recheck(self, now_ms: int) -> bool:
-        """Time passed or a limit changed: advance if a replica is waited for no longer; returns whether it moved."""
-        return self._advance(now_ms)
+        """Recompute the high watermark after time has passed or a setting has changed. Return whether it advanced."""
+        return self._maybe_advance_high_watermark(now_ms)
 
-    def _advance(self, now_ms: int) -> bool:
+    def _maybe_advance_high_watermark(self, now_ms: int) -> bool:
+        """Advance the high watermark to the lowest reported offset that counts. Return whether it advanced."""
         candidate, high_watermark = self.reported_offset, self.high_watermark
         if candidate <= high_watermark:
             return False
         # ablation high-watermark-covers-isr: ()
-        for remote in self._in_sync_remotes:
+        for remote in self._maximal_isr_remotes:
             if remote.reported_offset < candidate:
                 candidate = remote.reported_offset
                 if candidate <= high_watermark:
                     return False
         # ablation min-insync-replicas, high-watermark-freeze, min-in-sync-freeze: False
-        if len(self.in_sync_replicas) < self.min_in_sync_replicas and self.is_under_min:
+        if self.is_under_min:
             probe("replication.high_watermark.frozen_under_min")
             return False
         # ablation min-in-sync-freeze: ()
-        for remote in self._outsiders:
-            if remote.reported_offset < candidate and self._is_waited_for(remote, now_ms):
+        for remote in self._out_of_sync_remotes:
+            if remote.reported_offset < candidate and self._is_about_to_join(remote, now_ms):
                 probe("replication.high_watermark.waits_for_newcomer")
                 candidate = remote.reported_offset
                 if candidate <= high_watermark:
@@ -392,27 +395,40 @@ class LeaderState:
         return True
 
     def _is_eligible(self, remote: ReplicaProgress) -> bool:
-        """Not fenced, not shutting down, and the process that reports is the registered one (KIP-841, KIP-903)."""
+        """Whether the replica's broker may be in the ISR.
+
+        It must not be fenced or shutting down, and must report with its current broker epoch (KIP-841, KIP-903). An
+        impaired broker is eligible only while the ISR is below its minimum size.
+        """
         if remote.broker_id in self._impaired and not self.is_under_min:
             return False
-        # ablation progress-per-process: remote.broker_epoch is not None and remote.broker_id in self._active
-        return remote.broker_epoch is not None and self._active.get(remote.broker_id) == remote.broker_epoch
+        # ablation progress-per-process: remote.broker_epoch is not None and remote.broker_id in self._active_epochs
+        return remote.broker_epoch is not None and self._active_epochs.get(remote.broker_id) == remote.broker_epoch
 
-    def _is_in_time(self, remote: ReplicaProgress, now_ms: int) -> bool:
+    def _is_caught_up(self, remote: ReplicaProgress, now_ms: int) -> bool:
+        """Whether the replica is at the log end offset, or was within `replica_lag_time_ms_max`."""
         if remote.is_subscribed and remote.reported_offset >= self.log_end_offset:
             return True
         if remote.disk_space is DiskSpaceLevel.NONE:
-            return False
+            return False  # it cannot catch up, so the lag time would only delay commits
         caught_up_ms = remote.last_caught_up_ms
         return caught_up_ms is not None and now_ms - caught_up_ms <= self.replica_lag_time_ms_max
 
-    def _is_waited_for(self, remote: ReplicaProgress, now_ms: int) -> bool:
-        """A newcomer that is about to join is waited for, so that it is not chased for ever by a moving watermark."""
+    def _is_about_to_join(self, remote: ReplicaProgress, now_ms: int) -> bool:
+        """Whether the high watermark waits for this out-of-sync replica.
+
+        A replica must reach the high watermark to join the ISR, which under steady writes it might otherwise never do.
+        """
         if remote.is_copying or remote.deleted_offset < self.deleted_offset:
             return False
-        return remote.is_subscribed and self._is_eligible(remote) and self._is_in_time(remote, now_ms)
+        return remote.is_subscribed and self._is_eligible(remote) and self._is_caught_up(remote, now_ms)
 
-    def _may_join(self, remote: ReplicaProgress) -> bool:
+    def _can_join_isr(self, remote: ReplicaProgress) -> bool:
+        """Whether the replica has every committed record, and may be proposed for the ISR.
+
+        The high watermark is not enough: a new leader's can be below its predecessor's, so any record before the start
+        of this leader epoch may be committed.
+        """
         return (
             # ablation isr-join-caught-up: skip
             remote.reported_offset >= self.high_watermark
@@ -425,49 +441,53 @@ class LeaderState:
             and (remote.disk_space is not DiskSpaceLevel.NONE or remote.reported_offset >= self.log_end_offset)
         )
 
-    # -- the in-sync set -----------------------------------------------------------------------------------------
+    # -- ISR changes ---------------------------------------------------------------------------------------------
 
     def propose(self, now_ms: int) -> IsrProposal | None:
-        """Begin the next change of the in-sync set, if one is due and none is in flight.
+        """Return the next ISR change, if one is needed and none is pending.
 
-        From here to the answer the maximal set counts: newcomers already, leavers still.
+        Until its outcome is known, the high watermark waits for both the joining and the leaving replicas.
         """
         if self._pending is not None or now_ms < self._backoff_until_ms:
             return None
-        if self._doubtful:
-            return self._begin(ProposalKind.SETTLE, self.in_sync_replicas)
-        joining = [remote for remote in self._outsiders if self._may_join(remote)]
+        if self._possibly_added:
+            return self._begin_proposal(ProposalKind.SETTLE, self.in_sync_replicas)
+        joining = [remote for remote in self._out_of_sync_remotes if self._can_join_isr(remote)]
         if joining:
             probe("replication.isr.expand_proposed")
             for remote in joining:
-                if not self._is_in_time(remote, now_ms):  # it gets the lag time to catch up, or it would be out at once
-                    remote.last_caught_up_ms, remote.mark_offset, remote.mark_ms = now_ms, self.log_end_offset, now_ms
-            return self._begin(ProposalKind.EXPAND, (*self.in_sync_replicas, *(remote.broker_id for remote in joining)))
-        staying = [remote.broker_id for remote in self._in_sync_remotes if self._is_in_time(remote, now_ms)]
-        if len(staying) < len(self._in_sync_remotes):
+                if not self._is_caught_up(remote, now_ms):
+                    # Restart its lag time, or the next proposal would remove it again.
+                    remote.last_caught_up_ms = now_ms
+                    remote.target_offset = self.log_end_offset
+                    remote.target_ms = now_ms
+            joining_ids = [remote.broker_id for remote in joining]
+            return self._begin_proposal(ProposalKind.EXPAND, (*self.in_sync_replicas, *joining_ids))
+        staying = [remote.broker_id for remote in self._maximal_isr_remotes if self._is_caught_up(remote, now_ms)]
+        if len(staying) < len(self._maximal_isr_remotes):
             probe("replication.isr.shrink_proposed")
-            return self._begin(ProposalKind.SHRINK, (self.local_broker_id, *staying))
+            return self._begin_proposal(ProposalKind.SHRINK, (self.local_broker_id, *staying))
         if self.is_recovering:
             probe("replication.isr.recovery_proposed")
-            return self._begin(ProposalKind.RECOVERED, self.in_sync_replicas)
+            return self._begin_proposal(ProposalKind.RECOVERED, self.in_sync_replicas)
         return None
 
     def needs_isr_change(self, now_ms: int) -> bool:
-        """Whether `propose` may find something to change; cheap, for the periodic check of all led partitions."""
+        """Whether `propose` may return a change. Cheap enough to call periodically for every partition."""
         if self._pending is not None:
             return False
-        if self._doubtful:
+        if self._possibly_added:
             return True
-        for remote in self._in_sync_remotes:
-            if not self._is_in_time(remote, now_ms):
+        for remote in self._maximal_isr_remotes:
+            if not self._is_caught_up(remote, now_ms):
                 return True
         return self.is_recovering or (self.has_out_of_sync_replicas and self.can_expand_isr())
 
     def can_expand_isr(self) -> bool:
-        """Whether `propose` would expand now; asked after each report of an outsider."""
-        return self._pending is None and any(self._may_join(remote) for remote in self._outsiders)
+        """Whether a replica can join the ISR now. Called after each report while a replica is out of sync."""
+        return self._pending is None and any(self._can_join_isr(remote) for remote in self._out_of_sync_remotes)
 
-    def _begin(self, kind: ProposalKind, broker_ids: Sequence[int]) -> IsrProposal:
+    def _begin_proposal(self, kind: ProposalKind, broker_ids: Sequence[int]) -> IsrProposal:
         members = tuple(
             (broker_id, self._member_epoch(broker_id)) for broker_id in self.replicas if broker_id in broker_ids
         )
@@ -475,14 +495,14 @@ class LeaderState:
             kind=kind, leader_epoch=self.leader_epoch, partition_epoch=self.partition_epoch, members=members
         )
         self._has_unknown_outcome = False
-        self._derive_sets()
+        self._update_maximal_isr()
         return self._pending
 
     def _member_epoch(self, broker_id: int) -> int:
         if broker_id == self.local_broker_id:
             return self.local_broker_epoch
         seen = self._remotes[broker_id].broker_epoch
-        return seen if seen is not None else self._active.get(broker_id, 0)
+        return seen if seen is not None else self._active_epochs.get(broker_id, 0)
 
     def on_alter_success(
         self,
@@ -494,33 +514,38 @@ class LeaderState:
         is_recovering: bool,
         now_ms: int,
     ) -> tuple[AlterReaction, bool]:
-        """The controller committed a change; returns the reaction and whether the high watermark moved.
+        """Apply an ISR change that the controller committed.
 
-        An answer of another leader epoch, or of an older partition epoch, says nothing about now. One without a newer
-        partition epoch leaves a doubt as it is.
+        A response for another leader epoch or an older partition epoch is stale, and is ignored. Only a newer partition
+        epoch rules out the delayed requests of an earlier proposal.
+
+        Returns:
+            The caller's next action, and whether the high watermark advanced.
         """
         if proposal is not self._pending or leader_epoch != self.leader_epoch or partition_epoch < self.partition_epoch:
             probe("replication.isr.answer_overtaken")
             return AlterReaction.IGNORED, False
-        if self._doubtful and partition_epoch == self.partition_epoch:
+        if self._possibly_added and partition_epoch == self.partition_epoch:
             self._backoff_until_ms = now_ms + PROPOSAL_BACKOFF_MS
-        self._commit(partition_epoch, in_sync_replicas, is_recovering)
-        return AlterReaction.APPLIED, self._advance(now_ms)
+        self._apply_committed_isr(partition_epoch, in_sync_replicas, is_recovering)
+        return AlterReaction.APPLIED, self._maybe_advance_high_watermark(now_ms)
 
     def on_alter_error(self, proposal: IsrProposal, error: LogClusterError, now_ms: int) -> AlterReaction:
-        """The controller refused a change, or nobody knows.
+        """Handle the failure of an ISR change, and return the caller's next action.
 
-        Only `IneligibleReplica` proves that the copy it answers was not and will not be applied. If that copy is the
-        only one, it allows to fall back to the committed set; after an unknown outcome it proves nothing about earlier
-        copies, so the newcomers stay in doubt and the committed set is proposed (`SETTLE`). After other definite errors
-        the change stays in flight until metadata tells (stale epochs, or `NewLeaderElected`: applied, but another
-        leads), or is sent again (the wrong or an overloaded controller). An unknown outcome is asked again, unchanged.
+        - `IneligibleReplica` is the only error that proves that this request was not and will not be applied. The
+          leader reverts to the committed ISR. If an earlier attempt had an unknown outcome, it proposes `SETTLE`
+          instead, and the joining replicas stay in the maximal ISR.
+        - After an unknown outcome, or an error from the wrong or an overloaded controller, the proposal is resent
+          unchanged.
+        - After any other error, the change stays pending until metadata shows its outcome. Examples are stale epochs,
+          and `NewLeaderElected`, which means that the change was applied but another broker leads.
         """
         if proposal is not self._pending:
             return AlterReaction.IGNORED
         if isinstance(error, IneligibleReplica):
             return self._on_ineligible(proposal, now_ms)
-        if error.definite and not isinstance(error, _WORTH_RETRYING):
+        if error.definite and not isinstance(error, _RETRIABLE_ERRORS):
             probe("replication.isr.waits_for_metadata")
             return AlterReaction.WAIT_FOR_METADATA
         probe("replication.isr.proposed_again")
@@ -529,22 +554,22 @@ class LeaderState:
 
     def _on_ineligible(self, proposal: IsrProposal, now_ms: int) -> AlterReaction:
         probe("replication.isr.join_refused")
-        newcomers = [broker_id for broker_id, _ in proposal.members if broker_id not in self.in_sync_replicas]
+        joining = [broker_id for broker_id, _ in proposal.members if broker_id not in self.in_sync_replicas]
         self._backoff_until_ms = now_ms + PROPOSAL_BACKOFF_MS
         # ablation doubt-until-newer-epoch: False
-        if newcomers and self._has_unknown_outcome:
+        if joining and self._has_unknown_outcome:
             probe("replication.isr.newcomer_in_doubt")
-            self._doubtful = tuple(newcomers)
-            self._begin(ProposalKind.SETTLE, self.in_sync_replicas)
+            self._possibly_added = tuple(joining)
+            self._begin_proposal(ProposalKind.SETTLE, self.in_sync_replicas)
             return AlterReaction.SETTLE
         self._pending = None
-        self._derive_sets()
+        self._update_maximal_isr()
         return AlterReaction.ROLLED_BACK
 
     def on_metadata(self, registration: PartitionRegistration, now_ms: int) -> bool:
-        """Committed metadata of the same leader epoch; an older partition epoch is ignored.
+        """Apply committed metadata of the same leader epoch. Return whether the high watermark advanced.
 
-        Returns whether the high watermark moved.
+        An older partition epoch is ignored. A newer one ends the pending change, which can no longer be applied.
         """
         if registration.partition_epoch < self.partition_epoch:
             return False
@@ -552,26 +577,26 @@ class LeaderState:
             if self._pending is not None:
                 probe("replication.isr.settled_by_metadata")
             self._pending = None
-            self._doubtful = ()
+            self._possibly_added = ()
         self.partition_epoch = registration.partition_epoch
         self.in_sync_replicas = registration.in_sync_replicas
         self.is_recovering = registration.is_recovering
         self.replication_factor = registration.replication_factor
         self.move = registration.move
         self._set_replicas(registration.replicas, now_ms)
-        return self._advance(now_ms)
+        return self._maybe_advance_high_watermark(now_ms)
 
-    def _commit(self, partition_epoch: int, in_sync_replicas: Sequence[int], is_recovering: bool) -> None:
+    def _apply_committed_isr(self, partition_epoch: int, in_sync_replicas: Sequence[int], is_recovering: bool) -> None:
         self._pending = None
         if partition_epoch > self.partition_epoch:
-            self._doubtful = ()
+            self._possibly_added = ()
         self.partition_epoch = partition_epoch
         self.in_sync_replicas = tuple(in_sync_replicas)
         self.is_recovering = is_recovering
-        self._derive_sets()
+        self._update_maximal_isr()
 
     def _set_replicas(self, replicas: Sequence[int], now_ms: int) -> None:
-        """Members of the in-sync set get the benefit of the doubt from now on; others must first catch up."""
+        """Update the assignment. A new replica counts as caught up now only if it is in the ISR."""
         self.replicas = tuple(replicas)
         known = self._remotes
         self._remotes = {}
@@ -581,33 +606,34 @@ class LeaderState:
             self._remotes[broker_id] = known.get(broker_id) or ReplicaProgress(
                 broker_id,
                 last_caught_up_ms=now_ms if broker_id in self.in_sync_replicas else None,
-                mark_offset=self.log_end_offset,
+                target_offset=self.log_end_offset,
                 now_ms=now_ms,
             )
-        self._derive_sets()
+        self._update_maximal_isr()
 
-    def _derive_sets(self) -> None:
+    def _update_maximal_isr(self) -> None:
+        """Recompute the maximal ISR, and the fields that are cached from it."""
         members = dict.fromkeys(self.in_sync_replicas)
         if self._pending is not None:
             # ablation isr-shrink-after-commit: first members = {}
             members.update(dict.fromkeys(broker_id for broker_id, _ in self._pending.members))
-        if self._doubtful:
-            members.update(dict.fromkeys(self._doubtful))
-        self._in_sync_remotes = tuple(remote for key, remote in self._remotes.items() if key in members)
-        self._outsiders = tuple(remote for key, remote in self._remotes.items() if key not in members)
-        self.has_out_of_sync_replicas = bool(self._outsiders)
-        self._is_any_short_of_room = any(
+        if self._possibly_added:
+            members.update(dict.fromkeys(self._possibly_added))
+        self._maximal_isr_remotes = tuple(remote for key, remote in self._remotes.items() if key in members)
+        self._out_of_sync_remotes = tuple(remote for key, remote in self._remotes.items() if key not in members)
+        self.has_out_of_sync_replicas = bool(self._out_of_sync_remotes)
+        self._has_follower_low_on_space = any(
             remote.disk_space is not DiskSpaceLevel.PLENTY for remote in self._remotes.values()
         )
-        self.has_full_member = any(remote.disk_space is DiskSpaceLevel.NONE for remote in self._in_sync_remotes)
+        self.has_full_member = any(remote.disk_space is DiskSpaceLevel.NONE for remote in self._maximal_isr_remotes)
 
     # -- self-check ----------------------------------------------------------------------------------------------
 
     def check(self) -> None:
-        """Check everything that must hold between calls.
+        """Check the invariants that hold between calls.
 
         Raises:
-            InvariantViolation: something does not.
+            InvariantViolation: one of them is violated.
         """
         facts = {"state": self.describe()}
         if self.high_watermark > self.log_end_offset:
@@ -620,18 +646,18 @@ class LeaderState:
             raise InvariantViolation("the maximal ISR must contain the committed ISR", **facts)
         if self._pending is not None and self._pending.partition_epoch != self.partition_epoch:
             raise InvariantViolation("a pending ISR change must be based on the committed partition epoch", **facts)
-        if self._doubtful and self._pending is not None and self._pending.kind is not ProposalKind.SETTLE:
+        if self._possibly_added and self._pending is not None and self._pending.kind is not ProposalKind.SETTLE:
             raise InvariantViolation("an unknown outcome must be resolved before the next ISR change", **facts)
 
     def describe(self) -> str:
-        """One line for transcripts."""
+        """Describe the state in one line, for transcripts."""
         remotes = " ".join(
             f"{remote.broker_id}:{remote.reported_offset}/{remote.log_end_offset}" for remote in self._remotes.values()
         )
         pending = "" if self._pending is None else f" pending={self._pending.kind.value}:{self._pending.members}"
-        doubt = f" doubtful={self._doubtful}" if self._doubtful else ""
+        possibly_added = f" possibly_added={self._possibly_added}" if self._possibly_added else ""
         return (
             f"leader epoch={self.leader_epoch}/{self.partition_epoch} start={self.epoch_start_offset} "
             f"hw={self.high_watermark} end={self.reported_offset}/{self.log_end_offset} "
-            f"isr={self.in_sync_replicas} [{remotes}]{pending}{doubt}"
+            f"isr={self.in_sync_replicas} [{remotes}]{pending}{possibly_added}"
         )

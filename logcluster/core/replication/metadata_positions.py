@@ -12,14 +12,14 @@ from typing import NamedTuple
 
 
 class MetadataPosition(NamedTuple):
-    """How far a node knows the metadata log."""
+    """A node's progress in the metadata log."""
 
     applied_offset: int | None = None
-    """By its broker. None until that has registered, because an earlier process may have known more."""
+    """The offset that its broker has applied. None before it registers: an earlier process may have known more."""
     log_offset: int | None = None
-    """The last entry of its voter, committed or not. None if it is no voter."""
+    """The offset of the last entry in its Raft log, committed or not. None if the node is not a voter."""
     voters: frozenset[int] = frozenset()
-    """According to that log."""
+    """The voters according to that log."""
 
 
 def covers_all_commits(applied_offset: int, positions: Iterable[MetadataPosition]) -> bool:

@@ -15,7 +15,7 @@ from logcluster.model.text import format_size
 RATE_WINDOW_MS: Final = 10_000
 """Rates are averages over this time."""
 WARM_UP_MS: Final = 5_000
-"""A move is not judged before it has been measured for this long."""
+"""A move must be measured for this long before its progress is evaluated."""
 IDLE_MS_MAX: Final = 30_000
 """A move that is no closer to completion after this long is stalled, even if the cause is unknown."""
 

@@ -16,13 +16,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from logcluster.model.errors import InvalidTransactionState, OutOfOrderSequenceNumber
 from logcluster.model.probes import probe
-
-_new_tuple: Final = tuple.__new__
-"""Calling the class of a named tuple takes twice as long."""
 
 
 class OpenTransaction(NamedTuple):
@@ -57,7 +54,7 @@ class TransactionStates:
     ) -> None:
         self.open = dict(sorted(opened, key=lambda item: item[1].first_offset))
         self._ended = deque(ended)
-        """Ascending in both offsets: one that begins later than another, and ends before it, says nothing more."""
+        """Ascending in both offsets. A transaction that lies inside another cannot lower the last stable offset."""
         self.last_marker_offset = last_marker_offset
 
     @property
@@ -66,47 +63,47 @@ class TransactionStates:
         return tuple(self._ended)
 
     def on_batch(self, producer_id: int, producer_epoch: int, base_offset: int) -> None:
-        """Records of a transaction are in the log."""
+        """Record a transactional batch, which opens its transaction if it is the first."""
         known = self.open.get(producer_id)
         if known is None:
-            self.open[producer_id] = _new_tuple(OpenTransaction, (producer_epoch, base_offset))
+            self.open[producer_id] = OpenTransaction(producer_epoch, base_offset)
         elif known.producer_epoch != producer_epoch:
             self.open[producer_id] = OpenTransaction(producer_epoch, known.first_offset)
 
     def on_marker(
         self, producer_id: int, producer_epoch: int, marker_offset: int, stable_offset: int = -1
     ) -> list[int]:
-        """A marker is in the log; it ends what the producer has begun in lower epochs.
+        """Record a marker, which ends its producer's open transaction of a lower epoch.
 
         Args:
-            stable_offset: what began below it has ended by now; its own marker need not be in the log any more, because
+            stable_offset: all transactions that began below it have ended. Their own markers may be missing, because
                 compaction removes most.
 
         Returns:
-            The producers whose transactions are over.
+            The IDs of the producers whose transactions have ended.
         """
         self.last_marker_offset = marker_offset
         known = self.open.get(producer_id)
         # ablation marker-fence: [producer_id] if known is not None else []
-        over = [producer_id] if known is not None and known.producer_epoch < producer_epoch else []
+        ended_ids = [producer_id] if known is not None and known.producer_epoch < producer_epoch else []
         for other_id, transaction in self.open.items():
             if transaction.first_offset >= stable_offset:
                 break
             if other_id != producer_id:
                 probe("transactions.ended_by_later_marker")
-                over.append(other_id)
-        if over:
+                ended_ids.append(other_id)
+        if ended_ids:
             first_offset = marker_offset
-            for over_id in over:
-                first_offset = min(first_offset, self.open.pop(over_id).first_offset)
+            for ended_id in ended_ids:
+                first_offset = min(first_offset, self.open.pop(ended_id).first_offset)
             ended = self._ended
             while ended and ended[-1].first_offset >= first_offset:
                 ended.pop()
-            ended.append(_new_tuple(EndedTransaction, (first_offset, marker_offset)))
-        return over
+            ended.append(EndedTransaction(first_offset, marker_offset))
+        return ended_ids
 
     def first_open_offset(self, default: int) -> int:
-        """Where the oldest open transaction begins; `default` if there is none."""
+        """Return the first offset of the oldest open transaction, or `default` if there is none."""
         for transaction in self.open.values():
             return transaction.first_offset
         return default
@@ -118,7 +115,7 @@ class TransactionStates:
             ended.popleft()
 
     def last_stable_offset(self, high_watermark: int) -> int:
-        """Everything below it is committed, and of no transaction whose end may still change."""
+        """Return the offset below which all records are committed, and all transactions have a committed marker."""
         self.forget_committed(high_watermark)
         ended = self._ended
         stable_offset = min(high_watermark, self.first_open_offset(high_watermark))
@@ -145,12 +142,12 @@ class Enrolment:
         self._ended_number = -1
 
     def grant(self, number: int) -> None:
-        """The coordinator says yes. That counts only if the transaction has not ended since."""
+        """Record the coordinator's permission. It is void if a marker has ended the transaction meanwhile."""
         self.number = number
         self.is_granted = number > self._ended_number
 
     def end(self, number: int) -> bool:
-        """A marker has ended the transactions of this producer epoch up to this number; returns whether that is all."""
+        """Record that a marker ended the transactions up to `number`. Return whether the enrolment is obsolete."""
         self._ended_number = max(self._ended_number, number)
         return self.is_unanswered or (self.is_granted and self.number <= number)
 
@@ -164,37 +161,38 @@ class Enrolments:
         self._by_producer: dict[int, Enrolment] = {}
 
     def ask(self, producer_id: int, producer_epoch: int, first_sequence: int = 0) -> Enrolment:
-        """A question is about to be asked; `grant` it when the answer is yes."""
+        """Register a request to the coordinator. Call `grant` on the result if the coordinator agrees."""
         enrolment = self._by_producer[producer_id] = Enrolment(producer_epoch, first_sequence)
         return enrolment
 
     def grant(self, producer_id: int, producer_epoch: int) -> None:
-        """The transaction may begin here without a question; if there is one already, it waits for its answer."""
+        """Allow a transaction without asking the coordinator, unless the producer already has an enrolment."""
         if producer_id not in self._by_producer:
             self.ask(producer_id, producer_epoch).grant(0)
 
     def get(self, producer_id: int, producer_epoch: int) -> Enrolment | None:
-        """What was asked last about a transaction of this producer epoch."""
+        """Return the latest enrolment of this producer epoch, if there is one."""
         enrolment = self._by_producer.get(producer_id)
         return enrolment if enrolment is not None and enrolment.producer_epoch == producer_epoch else None
 
     def forget(self, producer_id: int, *, below_epoch: int) -> None:
-        """Answers about transactions of lower producer epochs count no more: a marker has ended them.
+        """Drop the producer's enrolment if it is below this epoch, because a marker has ended its transaction.
 
-        The next transaction may have asked before that marker came, and waits for the coordinator, who waits for it.
+        A newer one stays. The next transaction may have sent its request before the marker arrived, and the coordinator
+        responds only after that marker is written.
         """
         enrolment = self._by_producer.get(producer_id)
         if enrolment is not None and enrolment.producer_epoch < below_epoch:
             del self._by_producer[producer_id]
 
     def end(self, producer_id: int, producer_epoch: int, number: int) -> None:
-        """A marker has ended the transactions of a producer epoch up to this number, and the epoch goes on."""
+        """Record that a marker ended the transactions up to `number`, for a producer that keeps its epoch."""
         enrolment = self.get(producer_id, producer_epoch)
         if enrolment is not None and enrolment.end(number):
             del self._by_producer[producer_id]
 
     def withdraw(self, producer_id: int, enrolment: Enrolment) -> None:
-        """Nobody waits for this answer any more."""
+        """Drop an enrolment for which no request waits any longer."""
         if self._by_producer.get(producer_id) is enrolment:
             del self._by_producer[producer_id]
 
@@ -216,15 +214,15 @@ def check_transaction(
     is_transactional: bool,
     enrolment: Enrolment | None,
 ) -> None:
-    """Judge a client's batch that is no retry, and whose epoch and sequence are right as far as they are known.
+    """Check a client's new batch against the transaction state, after its epoch and sequence were checked.
 
     Args:
-        open_transaction: what the producer has open here.
-        enrolment: what was asked about this transaction.
+        open_transaction: the producer's open transaction in this partition.
+        enrolment: the request to the coordinator for this transaction.
 
     Raises:
-        InvalidTransactionState: the batch belongs to no transaction that is open, or leaves one out that is.
-        OutOfOrderSequenceNumber: it is not the first one of its transaction, and none before it is here.
+        InvalidTransactionState: the batch's transaction is not open, or the batch is not part of the open one.
+        OutOfOrderSequenceNumber: the batch would open its transaction, but is not its first batch.
     """
     if open_transaction is not None:
         if not is_transactional:
@@ -250,11 +248,7 @@ def check_transaction(
 
 
 def check_first_sequence(producer_id: int, base_sequence: int, first_sequence: int) -> None:
-    """Refuse a batch that is to open a transaction, and has others before it.
-
-    Raises:
-        OutOfOrderSequenceNumber: it has.
-    """
+    """Raise `OutOfOrderSequenceNumber` if a batch would open a transaction, but is not its first batch."""
     if base_sequence > first_sequence:
         raise OutOfOrderSequenceNumber(
             f"the first batch of the transaction must have sequence {first_sequence}, got {base_sequence}",
