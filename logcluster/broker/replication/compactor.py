@@ -50,7 +50,7 @@ URGENT_PAUSE_MS: Final = 10
 """Thousands of logs, each of which may start a new segment, must not occupy the event loop."""
 GROWING_DIRTY_RATIO_MIN: Final = 0.1
 GROWING_DIRTY_RESERVE_SHARE: Final = 1024
-"""On a full disk, a log that still grows waits for that ratio and this share of the reserve, or it would never rest."""
+"""On a full disk, a log that still grows waits for that ratio and this share of the reserve, or it would never idle."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +73,7 @@ class CompactorSettings:
 
     @classmethod
     def from_config(cls, config: NodeConfig) -> CompactorSettings:
-        """What a node's configuration says."""
+        """Read the settings from a node's configuration."""
         return cls(
             check_interval_ms=config.broker.compaction_check_interval_ms,
             bytes_per_second_max=config.broker.compaction_bytes_per_second_max,
@@ -82,18 +82,18 @@ class CompactorSettings:
         )
 
 
-class _Rest(NamedTuple):
-    """The pause of a log after an urgent pass. Unless that pass was in vain, enough new records end it."""
+class _Backoff(NamedTuple):
+    """The pause of a log after an urgent pass. Enough new records end it early, unless that pass was useless."""
 
     until_ms: int
-    was_in_vain: bool
+    was_useless: bool
 
 
 class Compactor:
     """Compacts the partitions of one broker. Call `run` in a task scope.
 
     Args:
-        settle: has a log flushed and a checkpoint written soon.
+        flush_and_checkpoint: requests a flush of a log, and then a checkpoint.
 
     Attributes:
         pass_count: the number of completed passes.
@@ -110,7 +110,7 @@ class Compactor:
         *,
         log_manager: LogManager,
         holds: DeletionHolds,
-        settle: Callable[[Partition], None],
+        flush_and_checkpoint: Callable[[Partition], None],
         clock: Clock,
         disk: DiskExecutor,
     ) -> None:
@@ -119,8 +119,8 @@ class Compactor:
         self._settings = settings
         self._log_manager = log_manager
         self._holds = holds
-        self._settle = settle
-        self._rests: dict[TopicIdPartition, _Rest] = {}
+        self._flush_and_checkpoint = flush_and_checkpoint
+        self._backoffs: dict[TopicIdPartition, _Backoff] = {}
         self._clock = clock
         self._disk = disk
         self.processor: Processor = IdleProcessor()
@@ -134,7 +134,7 @@ class Compactor:
         self._running: tuple[Partition, int] | None = None
 
     def reconfigure(self, settings: CompactorSettings) -> None:
-        """Use other settings, also for the pass in progress."""
+        """Apply new settings, also to the pass in progress."""
         self._settings = settings
         self.on_disk_space_change()
         self._pace.set_limits(
@@ -142,7 +142,7 @@ class Compactor:
         )
 
     def on_disk_space_change(self) -> None:
-        """The disk space level has changed."""
+        """Adapt the check interval to the disk space level."""
         interval_ms = self._settings.check_interval_ms
         self._interval.set_length(min(interval_ms, URGENT_INTERVAL_MS) if self._is_urgent else interval_ms)
 
@@ -153,7 +153,7 @@ class Compactor:
 
     @property
     def remaining_bytes(self) -> int:
-        """What the pass under way has still to read; 0 when there is none."""
+        """The bytes that the pass in progress has yet to read, or 0 if there is none."""
         progress = self._progress
         return 0 if progress is None else max(0, progress.total_bytes - progress.read_bytes)
 
@@ -163,16 +163,16 @@ class Compactor:
         return max(partition.log.compaction.clean_offset, self._running[1] if self._running and is_running else 0)
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Compact logs periodically until cancelled."""
         self.on_disk_space_change()
         while True:
             await self._interval.wait()
             await self.compact_all()
 
     async def compact_all(self) -> None:
-        """Compact every partition for which it is worth a pass now."""
+        """Run a pass on every partition that needs one."""
         now_ms = self._clock.monotonic_ms()
-        self._rests = {key: rest for key, rest in self._rests.items() if rest.until_ms > now_ms}
+        self._backoffs = {key: backoff for key, backoff in self._backoffs.items() if backoff.until_ms > now_ms}
         for count, partition in enumerate([one for one in self._hosted if one.replica.config.is_compacted], 1):
             if self._is_urgent and count % URGENT_LOGS_PER_TURN == 0:
                 await self._clock.sleep_ms(URGENT_PAUSE_MS)
@@ -184,7 +184,7 @@ class Compactor:
                 if self._is_urgent and self._wants_compaction(partition):
                     self._prepare_next_pass(partition)
             except LogClusterError as error:
-                # The log has stepped aside, or the directory has stopped; both say so themselves.
+                # The log is quarantined or its directory has failed, and either is reported elsewhere.
                 if is_internal(partition.topic):
                     shard_log.warning(
                         "shard_not_rewritten", partition=str(partition.topic_partition), error=error.message
@@ -200,10 +200,11 @@ class Compactor:
         return not is_internal(partition.topic) or log.size_bytes >= self._settings.internal_log_bytes_min
 
     def _is_worth_urgent_pass(self, partition: Partition) -> bool:
-        stored, space, rest = partition.log, self._log_manager.space, self._rests.get(partition.topic_id_partition)
-        if rest is None and space.room.for_topic(is_internal=is_internal(partition.topic)) >= DiskSpaceLevel.FULL:
+        stored, space = partition.log, self._log_manager.space
+        backoff = self._backoffs.get(partition.topic_id_partition)
+        if backoff is None and space.room.for_topic(is_internal=is_internal(partition.topic)) >= DiskSpaceLevel.FULL:
             return True  # its writers are refused
-        if rest is not None and rest.was_in_vain:
+        if backoff is not None and backoff.was_useless:
             return False
         dirty_bytes = sum(segment.size_bytes for segment in _dirty_segments(stored))
         return dirty_bytes >= max(
@@ -211,7 +212,7 @@ class Compactor:
         )
 
     def _prepare_next_pass(self, partition: Partition) -> None:
-        """A pass takes only closed segments below the stored recovery point. Bring the dirty records there."""
+        """Make the dirty records compactable. A pass reads only closed segments below the stored recovery point."""
         stored = partition.log
         if not (dirty := _dirty_segments(stored)):
             return
@@ -219,10 +220,13 @@ class Compactor:
             stored.close_active_segment()
         end_offset = min(dirty[-1].next_offset, partition.replica.last_stable_offset)
         if stored.files.has_unindexed or self._log_manager.stored_recovery_point(stored) < end_offset:
-            self._settle(partition)
+            self._flush_and_checkpoint(partition)
 
     def _free_bytes_min(self) -> int:
-        """A pass must not cause producers to be refused. Once they are, it may use the reserve, or half of its rest."""
+        """The disk space that a pass must leave free.
+
+        A pass must not cause producers to be refused. Once they are, it may use the reserve, or half of what is left.
+        """
         space = self._log_manager.space
         if not self._is_urgent:
             # ablation compaction-on-full-disks: space.line_bytes(DiskSpaceLevel.SHORT)
@@ -255,9 +259,9 @@ class Compactor:
             self.removed_bytes += progress.before_bytes - progress.after_bytes
             self.removed_record_count += progress.removed_records
         if is_urgent:
-            self._rests[partition.topic_id_partition] = _Rest(
+            self._backoffs[partition.topic_id_partition] = _Backoff(
                 until_ms=self._clock.monotonic_ms() + self._settings.check_interval_ms,
-                was_in_vain=not progress.is_complete and progress.after_bytes >= progress.before_bytes,
+                was_useless=not progress.is_complete and progress.after_bytes >= progress.before_bytes,
             )
         if progress.is_complete:
             self.pass_count += 1
@@ -278,14 +282,14 @@ class Compactor:
 
     def _copied_offset(self, partition: Partition) -> int:
         """The offset below which all replicas, standbys, backups and a coordinator's store have the tombstones."""
-        offset = partition.log.log_end_offset if self._is_everywhere(partition) else 0
+        offset = partition.log.log_end_offset if self._is_fully_replicated(partition) else 0
         if partition.replica.applied_offset is not None:
             offset = min(offset, partition.replica.applied_offset)
         # ablation tombstones-wait-for-standbys: offset
         return self._holds.limit(partition.topic_id_partition, offset, self._clock.monotonic_ms())
 
-    def _is_everywhere(self, partition: Partition) -> bool:
-        """Whether every replica has all that is committed, as far as known: so each has the old tombstones."""
+    def _is_fully_replicated(self, partition: Partition) -> bool:
+        """Whether all replicas are in the ISR according to the metadata, and so have the old tombstones."""
         key = partition.topic_id_partition
         registration = self._hosted.image.partition(key.topic_id, key.partition)
         # ablation tombstones-wait-for-replicas: registration is not None
@@ -322,7 +326,7 @@ def _dirty_segments(stored: PartitionLog) -> list[Segment]:
 
 
 def policy_of(config: TopicConfig) -> CompactionPolicy:
-    """How a topic wants to be compacted."""
+    """Derive the compaction policy from a topic's settings."""
     return CompactionPolicy(
         min_cleanable_dirty_ratio=config.min_cleanable_dirty_ratio,
         min_compaction_lag_ms=config.min_compaction_lag_ms,

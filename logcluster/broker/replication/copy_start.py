@@ -1,4 +1,4 @@
-"""Where a follower starts to copy. One that starts from nothing skips the records that are in the object store."""
+"""Chooses the offset at which a follower starts. An empty one skips the records that are in the object store."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from logcluster.broker.replication.leadership import Leadership
 def copy_start(
     leadership: Leadership, follower_id: int, broker_epoch: int, fetch_offset: int, *, is_empty: bool
 ) -> int | None:
-    """The lowest offset from which a follower may copy. None if that is not decided yet: it should ask again."""
+    """Return the lowest offset from which a follower may replicate, or None if it must subscribe again later."""
     replica, tier = leadership.replica, leadership.tier
     local_offset = replica.log.log_start_offset
     if tier is None or not (is_empty or fetch_offset < local_offset):

@@ -27,7 +27,7 @@ from logcluster.storage.log_manager import LogManager
 
 RECHECK_MS_MIN: Final = 1_000
 RECHECK_MS_MAX: Final = 300_000
-"""A large log that is really damaged is read rarely; an operator who restored it waits no longer than this."""
+"""Limits how often a large damaged log is reread, and how long an operator waits after restoring it."""
 
 
 class DamagedReplicas:
@@ -47,15 +47,15 @@ class DamagedReplicas:
 
     @property
     def reports(self) -> Mapping[TopicIdPartition, int]:
-        """The leader epoch to be told of each damaged replica; in the order in which they were found."""
+        """The leader epoch to report for each damaged replica, in the order in which the damage was found."""
         return self._reports
 
     def note(self, registration: PartitionRegistration, *, last_epoch: int | None = None) -> None:
-        """The log of this replica is damaged, as of this registration.
+        """Record that the replica's log is damaged, as of this registration.
 
         Args:
             last_epoch: the leader epoch in which the log last took part in replication; None when this process never
-                used it, or has said so before.
+                used it, or has already recorded the epoch.
         """
         key = TopicIdPartition(registration.topic_id, registration.partition)
         if last_epoch is not None:
@@ -65,13 +65,13 @@ class DamagedReplicas:
             self._on_change()
 
     def forget(self, key: TopicIdPartition) -> None:
-        """A new log has taken its place, or the broker has no replica of the partition any more."""
+        """Stop reporting a replica, because its log is replaced or intact, or the broker no longer hosts it."""
         self._last_epochs.pop(key, None)
         if self._reports.pop(key, None) is not None:
             self._on_change()
 
     def may_begin_new_log(self, registration: PartitionRegistration) -> bool:
-        """Is there a leader to fetch everything from, and does nobody count on what the damaged log holds?"""
+        """Whether there is a leader to replicate from, and the cluster no longer relies on the damaged log."""
         key = TopicIdPartition(registration.topic_id, registration.partition)
         is_counted = self._broker_id in (
             *registration.in_sync_replicas,
@@ -113,13 +113,13 @@ class Rechecks:
         self._due_ms: dict[TopicIdPartition, int] = {}
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Recheck the damaged logs periodically until cancelled."""
         while True:
             await self._clock.sleep_ms(RECHECK_MS_MIN)
             await self.turn()
 
     async def turn(self) -> None:
-        """Recheck what is due."""
+        """Recheck the logs whose backoff has elapsed."""
         now_ms = self._clock.monotonic_ms()
         offline = [key for key in self._damaged.reports if self._has_no_leader(key)]
         self._backoffs = {key: self._backoffs.get(key) or Backoff(RECHECK_MS_MIN, RECHECK_MS_MAX) for key in offline}
@@ -131,11 +131,11 @@ class Rechecks:
             self._due_ms[key] = self._clock.monotonic_ms() + self._backoffs[key].next_ms()
 
     async def _recheck(self, key: TopicIdPartition) -> None:
-        look = self._log_manager.prepare_recheck(key)
-        if look is not None:
+        recheck = self._log_manager.prepare_recheck(key)
+        if recheck is not None:
             try:
-                log = await self._disk.run(look.run)
+                log = await self._disk.run(recheck.run)
             except LogClusterError:
-                return  # the directory has stopped, and says so itself
-            if log is not None and self._log_manager.readmit(look, log):
+                return  # the log directory has failed, and reports that itself
+            if log is not None and self._log_manager.readmit(recheck, log):
                 self._on_log_intact(key)

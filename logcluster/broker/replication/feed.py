@@ -1,20 +1,24 @@
 """The leader side of replication: one stream to one follower broker, for all partitions that it follows on this broker.
 
-An append or a new high watermark only marks a subscription as ready. Just before the connection writes, all ready
-subscriptions are collected into one message, so the cost per partition falls under load. Reports are handled as they
-are read from the socket, so a batch needs no task. Data is sent from memory, within the follower's credit. A task reads
-older data off the event loop.
+Unlike in Kafka, a follower does not poll. It subscribes to each partition once, the leader pushes batches, and the
+follower reports its progress. Those reports advance the high watermark (`core.replication.leader`). A subscription is
+accepted only if the follower's log agrees with the leader's epoch history. Otherwise, the follower is told where the
+logs diverge, and must truncate first (`core.replication.follower`).
+
+An append only marks a subscription as ready. Just before the connection writes, all ready subscriptions are collected
+into one message, so the cost per partition falls under load. Reports are handled as they are read from the socket, so a
+batch needs no task. Data is sent from memory, within the follower's credit (its flow control window). A task reads
+older data from disk. Thousands of partitions may subscribe, report or become ready at once, so each turn of the event
+loop handles only some of them.
 
 A new high watermark is sent with the next data, and alone only after `HIGH_WATERMARK_DELAY_MS`, because a separate
-message costs both brokers as much as one with a batch. Only a follower that has consumers receives it at once. Markers
-after which more data is expected are delayed too, but only for `DEFERRED_SEND_MS`. Thousands of partitions may
-subscribe, report or become ready at once, so each turn of the event loop handles only some of them.
+message costs both brokers as much as one with a batch. Only a follower that has consumers receives it at once.
 
-Invariants: a subscription receives each byte of the log once and in order. A follower's reports count only after its
-history was found to agree with this log. A subscription that has ended never counts again.
+Invariants: a subscription receives each byte of the log once and in order. A follower's reports count only while its
+subscription is open.
 
-Related modules: `api.replication_service` owns the stream, and `leadership` owns the subscriptions. The rules are in
-docs/protocol/replication.md.
+Related modules: `api.replication_service` owns the stream, `leadership` owns the subscriptions, and `stream` is the
+follower's end. The rules are in docs/protocol/replication.md.
 """
 
 from __future__ import annotations
@@ -64,26 +68,25 @@ from logcluster.wire.replica_messages import (
 from logcluster.wire.status import error_detail
 
 PARTITION_SIZE_BYTES_MAX: Final = 1 * MIB
-"""Of one partition in one message; a single larger batch goes out whole."""
+"""The limit for one partition in one message. A single larger batch is sent whole."""
 MESSAGE_SIZE_BYTES_MAX: Final = 4 * MIB
 MARKERS_SIZE_BYTES_MAX: Final = 64 * KIB
-"""Of markers that are sent to a follower without room for records."""
+"""The limit for transaction markers that are sent to a follower with a full disk."""
 PARTITIONS_PER_MESSAGE_MAX: Final = 100
 HIGH_WATERMARK_DELAY_MS: Final = 20
 HIGH_WATERMARK_DELAY_MS_PER_PARTITION: Final = 5
 """With many active partitions, each gets data less often, so a longer delay is needed to save their updates."""
 HIGH_WATERMARK_DELAY_MS_MAX: Final = 250
 DEFERRED_SEND_MS: Final = 2
+"""How long a transaction marker may wait to share a message with the data that is expected after it."""
 SUBSCRIPTIONS_MAX: Final = 100_000
-_NO_ROOM: Final = DiskSpaceLevel.NONE
-"""A member of an enum takes long to look up."""
 
 PartitionLookup = Callable[[TopicId, int], Partition]
 """Finds a hosted partition; raises UnknownTopicId, UnknownTopicOrPartition."""
 
 
 class FeedSubscription:
-    """One partition on one stream, for one leadership."""
+    """A follower's subscription to one partition, valid for one stream and one leader epoch."""
 
     __slots__ = (
         "feed",
@@ -96,7 +99,7 @@ class FeedSubscription:
         "readers_until_ms",
         "replica",
         "sent_high_watermark",
-        "sent_log_start",
+        "sent_log_start_offset",
         "sent_times_end",
     )
 
@@ -108,34 +111,35 @@ class FeedSubscription:
         self.replica = leadership.replica
         self.next_offset = next_offset
         self.sent_high_watermark = -1
-        self.sent_log_start = -1
+        self.sent_log_start_offset = -1
         self.sent_times_end = OFFSET_MAX
+        """The follower knows the append times below this offset."""
         self.readers_until_ms = 0
         self.is_copying = False
         self.is_reading = False
-        """A cold read or a copy is under way: nothing else may be sent for it."""
+        """Whether a disk read or a move's copy is in progress. No other data may be sent meanwhile."""
 
     def on_append(self) -> None:
-        """There is more to send."""
+        """Send the new batches with the next write of the connection."""
         feed = self.feed
         feed.ready[self] = None
         feed.stream.write_soon()
 
     def on_deferred_append(self) -> None:
-        """There is more to send, with the next message."""
+        """Send the new batches with the next message, at the latest after `DEFERRED_SEND_MS`."""
         self.feed.ready[self] = None
-        self.feed.wake_soon()
+        self.feed.schedule_deferred_send()
 
-    def has_news_without_data(self) -> bool:
-        """Is something that the follower has committed, or deleted, without its knowing?"""
+    def has_unsent_offsets(self) -> bool:
+        """Whether the follower lacks the log start offset, or a high watermark that covers more of its records."""
         replica = self.replica
         sent = self.sent_high_watermark
         return (
             sent < replica.high_watermark and sent < self.next_offset
-        ) or self.sent_log_start < replica.log.log_start_offset
+        ) or self.sent_log_start_offset < replica.log.log_start_offset
 
     def lacks_only_markers(self) -> bool:
-        """Are markers of transactions all that the follower has not been sent? They take next to no room."""
+        """Whether only transaction markers remain to be sent. They need almost no disk space."""
         log = self.replica.log
         end_offset = log.log_end_offset
         if self.next_offset == end_offset:
@@ -146,7 +150,7 @@ class FeedSubscription:
         )
 
     def on_high_watermark(self) -> None:
-        """The high watermark moved."""
+        """Send the new high watermark: at once if the follower has consumers, and otherwise after a delay."""
         if self.readers_until_ms and self.replica.clock.monotonic_ms() < self.readers_until_ms:
             self.on_append()
             return
@@ -156,23 +160,23 @@ class FeedSubscription:
         unsent[self] = None
 
     def expect_readers(self, *, until_ms: int) -> None:
-        """Consumers read from this follower, so it needs every high watermark without delay."""
+        """Send every high watermark without delay until `until_ms`, because consumers read from this follower."""
         self.readers_until_ms = until_ms
-        if self.has_news_without_data():
+        if self.has_unsent_offsets():
             self.on_append()
 
     def on_move(self) -> None:
-        """The partition's move has changed."""
+        """Update the copy after the partition's move has changed."""
         if self.is_copying:
             self.feed.copier.update(self)
 
     def on_deletion(self) -> None:
-        """The follower must confirm the latest deletion, if there was one."""
+        """Ask the follower to confirm the latest DeleteRecords, if there was one."""
         if deleted_offset := self.leadership.state.deleted_offset:
             self.feed.send_deletion(self, deleted_offset)
 
     def end(self, error: LogClusterError) -> None:
-        """The subscription is over; the follower is told why."""
+        """End the subscription, and send the error to the follower."""
         self.feed.end(self, error)
 
 
@@ -203,46 +207,47 @@ class ReplicaFeed:
         self.follower_id = follower_id
         self.follower_broker_epoch = follower_broker_epoch
         self.ready: dict[FeedSubscription, None] = {}
+        """The subscriptions that have something to send, oldest first."""
         self._find_partition = find_partition
         self._clock = clock
         self._disk = disk
         self._turns = turns
         self._loop = asyncio.get_running_loop()
         self._credit_bytes = 0
-        self._starved: dict[FeedSubscription, None] = {}
-        """There is data for them, and no credit."""
-        self._room = DiskSpaceLevel.PLENTY
+        self._waiting_for_credit: dict[FeedSubscription, None] = {}
+        """Subscriptions with data that cannot be sent until the follower grants more credit."""
+        self._follower_disk_space = DiskSpaceLevel.PLENTY
         self._subscriptions: dict[int, FeedSubscription] = {}
         self._responses: list[pb.PartitionData] = []
-        self._untimed: dict[FeedSubscription, None] = {}
-        """They get old records, whose append times must be sent first."""
-        self._read_news: list[PartitionUpdate] = []
-        """What was read from disk, to be sent."""
-        self._cold: dict[FeedSubscription, None] = {}
-        self._cold_waiter: asyncio.Future[None] | None = None
+        self._needing_append_times: dict[FeedSubscription, None] = {}
+        """Subscriptions that receive old records, whose append times must be sent first."""
+        self._disk_read_updates: list[PartitionUpdate] = []
+        """Batches that were read from disk and are not sent yet."""
+        self._pending_disk_reads: dict[FeedSubscription, None] = {}
+        self._disk_read_waiter: asyncio.Future[None] | None = None
         self.unsent_high_watermarks: dict[FeedSubscription, None] = {}
         self._high_watermark_timer: asyncio.TimerHandle | None = None
         self._high_watermark_delay_ms = HIGH_WATERMARK_DELAY_MS
-        self._patience_timer: asyncio.TimerHandle | None = None
+        self._deferred_send_timer: asyncio.TimerHandle | None = None
         # Without `reads_fixed_fields`, a follower of 0.14.0 would send all its reports as protobuf.
-        self._control: pb.ReplicateResponse | None = pb.ReplicateResponse(
+        self._control_message: pb.ReplicateResponse | None = pb.ReplicateResponse(
             broker_epoch=broker_epoch, reads_fixed_fields=True
         )
-        """A message that precedes any further data: the greeting, deletions, or the ends of subscriptions."""
-        self._is_taking = False
-        """A message of the follower is dealt with in several turns."""
-        stream.run_directly(self._take_directly, self._fill)
+        """A message that precedes any further data: the handshake, append times, deletions or subscription errors."""
+        self._is_handling_request = False
+        """Whether `take` is in progress. Later messages must wait for it."""
+        stream.run_directly(self._try_handle_inline, self._send_next_message)
 
     # -- from the follower ---------------------------------------------------------------------------------------
 
-    def _take_directly(self, payload: Buffer) -> bool:
-        """Take in a few reports; what else comes is for `take`."""
-        if self._is_taking or self._turns.is_full or not has_fixed_fields(payload):
+    def _try_handle_inline(self, payload: Buffer) -> bool:
+        """Handle a small message of progress reports without a task. Return False to leave the message to `take`."""
+        if self._is_handling_request or self._turns.is_full or not has_fixed_fields(payload):
             return False
         try:
             reports, credit_bytes = decode_reports(payload)
         except ValueError:
-            return False  # who reads the stream ends it
+            return False  # the stream's reader fails on it, and ends the stream
         if len(reports) > PARTITIONS_PER_TURN:
             return False
         self._turns.spend(partitions_cost(len(reports)))
@@ -252,8 +257,8 @@ class ReplicaFeed:
         return True
 
     async def take(self, request: pb.ReplicateRequest | Reports) -> None:
-        """Take in one message of the follower. For one caller at a time."""
-        self._is_taking = True
+        """Handle any message from the follower, over several turns if it is large. Calls must not overlap."""
+        self._is_handling_request = True
         try:
             if isinstance(request, Reports):
                 reports, credit_bytes = request
@@ -266,29 +271,29 @@ class ReplicaFeed:
             if credit_bytes:
                 self._add_credit(credit_bytes)
             if isinstance(request, pb.ReplicateRequest):
-                await self._take_changes(request)
+                await self._handle_control_fields(request)
             async for part in in_turns(reports, self._clock):
                 await self._turns.begin(partitions_cost(len(part)))
                 self._on_reports(part)
         finally:
-            self._is_taking = False
+            self._is_handling_request = False
 
     def _add_credit(self, credit_bytes: int) -> None:
-        was_starved = self._credit_bytes <= 0
+        had_no_credit = self._credit_bytes <= 0
         self._credit_bytes += credit_bytes
-        if was_starved and self._credit_bytes > 0:
-            self.ready.update(self._starved)
-            self._starved.clear()
+        if had_no_credit and self._credit_bytes > 0:
+            self.ready.update(self._waiting_for_credit)
+            self._waiting_for_credit.clear()
             self.stream.write_soon()
 
-    async def _take_changes(self, request: pb.ReplicateRequest) -> None:
+    async def _handle_control_fields(self, request: pb.ReplicateRequest) -> None:
         if request.HasField("disk_room"):
-            self._on_room(request.disk_room)
+            self._on_disk_space_report(request.disk_room)
         subscriptions = self._subscriptions
         for handle in request.unsubscribe:
             subscription = subscriptions.get(handle)
             if subscription is not None:
-                self._forget(subscription)
+                self._remove(subscription)
         async for deletions in in_turns(request.deletions, self._clock):
             for deletion in deletions:
                 if (subscription := subscriptions.get(deletion.handle)) is not None:
@@ -298,7 +303,7 @@ class ReplicaFeed:
                 self._subscribe(subscribe)
 
     def _on_reports(self, reports: Sequence[ProgressReport]) -> None:
-        follower_id, epoch, now_ms = self.follower_id, self.follower_broker_epoch, self._clock.monotonic_ms()
+        now_ms = self._clock.monotonic_ms()
         for handle, reported_offset, log_end_offset, log_start_offset in reports:
             subscription = self._subscriptions.get(handle)
             if subscription is not None:
@@ -309,23 +314,29 @@ class ReplicaFeed:
                 if subscription.is_copying:
                     self.copier.on_report(subscription, reported_offset)
                 subscription.leadership.on_replica_report(
-                    follower_id, epoch, reported_offset, log_end_offset, log_start_offset, now_ms
+                    self.follower_id,
+                    broker_epoch=self.follower_broker_epoch,
+                    reported_offset=reported_offset,
+                    log_end_offset=log_end_offset,
+                    log_start_offset=log_start_offset,
+                    now_ms=now_ms,
                 )
 
     def has_disk_space_for(self, replica: Replica) -> bool:
         """Whether the follower's disk accepts records of this partition."""
-        return self._room.for_topic(is_internal=replica.is_internal) is not _NO_ROOM
+        return self._follower_disk_space.for_topic(is_internal=replica.is_internal) is not DiskSpaceLevel.NONE
 
-    def _on_room(self, disk_room: int) -> None:
-        """The follower's disk takes more, or less, than before."""
-        self._room = DiskSpaceLevel(min(max(disk_room, DiskSpaceLevel.PLENTY), DiskSpaceLevel.EXHAUSTED))
+    def _on_disk_space_report(self, disk_room: int) -> None:
+        """Apply the follower's new disk space level to all its subscriptions."""
+        self._follower_disk_space = DiskSpaceLevel(min(max(disk_room, DiskSpaceLevel.PLENTY), DiskSpaceLevel.EXHAUSTED))
         self.copier.on_disk_space_change()
         for subscription in self._subscriptions.values():
-            subscription.leadership.on_replica_disk_space(self.follower_id, self._room)
+            subscription.leadership.on_replica_disk_space(self.follower_id, self._follower_disk_space)
             self.ready[subscription] = None
         self.stream.write_soon()
 
     def _subscribe(self, request: pb.PartitionSubscribe) -> None:
+        """Open a subscription if the follower's log is a prefix of the leader's. Otherwise, respond with the reason."""
         handle = request.handle
         if handle in self._subscriptions or len(self._subscriptions) >= SUBSCRIPTIONS_MAX:
             raise InvalidRequest(
@@ -377,7 +388,7 @@ class ReplicaFeed:
         if is_unverified or not start_offset <= fetch_offset <= log.log_end_offset:
             probe("replication.feed.follower_out_of_range")
             self._respond(
-                _refusal(handle, leadership.replica, OffsetOutOfRange(fetch_offset=fetch_offset), start_offset)
+                _error_response(handle, leadership.replica, OffsetOutOfRange(fetch_offset=fetch_offset), start_offset)
             )
             return
         previous = leadership.subscriptions.get(self.follower_id)
@@ -388,11 +399,11 @@ class ReplicaFeed:
         subscription = FeedSubscription(self, handle, leadership, fetch_offset)
         if request.HasField("append_times_end"):
             subscription.sent_times_end = request.append_times_end
-            self._send_times_below(subscription, log.log_end_offset)
+            self._queue_append_times(subscription, log.log_end_offset)
         self._subscriptions[handle] = subscription
         leadership.subscriptions[self.follower_id] = subscription
         leadership.state.reset_replica(self.follower_id, broker_epoch=self.follower_broker_epoch)
-        leadership.on_replica_disk_space(self.follower_id, self._room)
+        leadership.on_replica_disk_space(self.follower_id, self._follower_disk_space)
         self.copier.update(subscription)
         leadership.on_replica_report(
             self.follower_id,
@@ -421,52 +432,52 @@ class ReplicaFeed:
         )
 
     def send_high_watermarks_later(self) -> None:
-        """Send those of `unsent_high_watermarks` that no data has carried by then."""
+        """Start the timer that sends the high watermarks that no data has carried by then."""
         if self._high_watermark_timer is None:
             self._high_watermark_timer = self._loop.call_later(
-                self._high_watermark_delay_ms / 1000, self._release_high_watermarks
+                self._high_watermark_delay_ms / 1000, self._send_high_watermarks
             )
 
-    def _release_high_watermarks(self) -> None:
+    def _send_high_watermarks(self) -> None:
         self._high_watermark_timer = None
         unsent, self.unsent_high_watermarks = self.unsent_high_watermarks, {}
         delay_ms = min(len(unsent) * HIGH_WATERMARK_DELAY_MS_PER_PARTITION, HIGH_WATERMARK_DELAY_MS_MAX)
         self._high_watermark_delay_ms = max(delay_ms, HIGH_WATERMARK_DELAY_MS)
-        late = [subscription for subscription in unsent if subscription.has_news_without_data()]
+        late = [subscription for subscription in unsent if subscription.has_unsent_offsets()]
         if late:
             self.ready.update(dict.fromkeys(late))
             self.stream.write_soon()
 
-    def wake_soon(self) -> None:
-        """Something is ready that need not go out alone."""
-        if self._patience_timer is None:
-            self._patience_timer = self._loop.call_later(DEFERRED_SEND_MS / 1000, self._lose_patience)
+    def schedule_deferred_send(self) -> None:
+        """Send the ready subscriptions after `DEFERRED_SEND_MS`, unless another message includes them earlier."""
+        if self._deferred_send_timer is None:
+            self._deferred_send_timer = self._loop.call_later(DEFERRED_SEND_MS / 1000, self._send_deferred)
 
-    def _lose_patience(self) -> None:
-        self._patience_timer = None
+    def _send_deferred(self) -> None:
+        self._deferred_send_timer = None
         if self.ready:
             self.stream.write_soon()
 
     def end(self, subscription: FeedSubscription, error: LogClusterError) -> None:
-        """End a subscription because the partition says so."""
-        self._forget(subscription)
-        self._respond(_refusal(subscription.handle, subscription.replica, error))
+        """End a subscription, and send the error to the follower."""
+        self._remove(subscription)
+        self._respond(_error_response(subscription.handle, subscription.replica, error))
 
     def close(self) -> None:
-        """The stream is over: nobody reports for these subscriptions any more."""
-        for timer in (self._high_watermark_timer, self._patience_timer):
+        """Remove all subscriptions, because the stream has ended."""
+        for timer in (self._high_watermark_timer, self._deferred_send_timer):
             if timer is not None:
                 timer.cancel()
-        self._high_watermark_timer = self._patience_timer = None
+        self._high_watermark_timer = self._deferred_send_timer = None
         for subscription in list(self._subscriptions.values()):
-            self._forget(subscription)
+            self._remove(subscription)
 
-    def _forget(self, subscription: FeedSubscription) -> None:
+    def _remove(self, subscription: FeedSubscription) -> None:
         self._subscriptions.pop(subscription.handle, None)
         self.ready.pop(subscription, None)
-        self._starved.pop(subscription, None)
-        self._cold.pop(subscription, None)
-        self._untimed.pop(subscription, None)
+        self._waiting_for_credit.pop(subscription, None)
+        self._pending_disk_reads.pop(subscription, None)
+        self._needing_append_times.pop(subscription, None)
         self.copier.remove(subscription)
         self.unsent_high_watermarks.pop(subscription, None)
         leadership = subscription.leadership
@@ -481,42 +492,48 @@ class ReplicaFeed:
 
     # -- to the follower -----------------------------------------------------------------------------------------
 
-    def _fill(self) -> None:
-        """Send one message of what is ready; what is left goes in the next turn."""
-        news = []
-        if self._untimed and self._control is None:
-            self._control = self._take_times()
-        if self._control is None:
-            news = self.collect()
+    def _send_next_message(self) -> None:
+        """Send one message, and request another write if more is pending."""
+        updates = []
+        if self._needing_append_times and self._control_message is None:
+            self._control_message = self._pop_append_times()
+        if self._control_message is None:
+            updates = self.collect()
             if self._responses:
-                self._control = pb.ReplicateResponse(partitions=self._take_responses())
-        if news or self._control is not None:
+                self._control_message = pb.ReplicateResponse(partitions=self._pop_responses())
+        if updates or self._control_message is not None:
             failpoint("replication.feed.before_message")
-        if news:  # what was read for a subscription comes before its end
-            self.stream.send_now(encode_data(news))
-        elif self._control is not None:
-            message, self._control = self._control, None
+        if updates:  # a subscription's data must precede the error that ends it
+            self.stream.send_now(encode_data(updates))
+        elif self._control_message is not None:
+            message, self._control_message = self._control_message, None
             self.stream.send_now((message.SerializeToString(),))
-        if self.ready or self._responses or self._read_news or self._untimed or self._control is not None:
+        if (
+            self.ready
+            or self._responses
+            or self._disk_read_updates
+            or self._needing_append_times
+            or self._control_message is not None
+        ):
             self.stream.write_soon()
 
-    def _send_times_below(self, subscription: FeedSubscription, offset: int) -> None:
+    def _queue_append_times(self, subscription: FeedSubscription, offset: int) -> None:
         # ablation append-times-replicated: False
         if subscription.sent_times_end < offset:
-            self._untimed[subscription] = None
+            self._needing_append_times[subscription] = None
 
-    def _take_times(self) -> pb.ReplicateResponse:
+    def _pop_append_times(self) -> pb.ReplicateResponse:
         message = pb.ReplicateResponse()
-        for subscription in list(islice(self._untimed, PARTITIONS_PER_MESSAGE_MAX)):
-            del self._untimed[subscription]
+        for subscription in list(islice(self._needing_append_times, PARTITIONS_PER_MESSAGE_MAX)):
+            del self._needing_append_times[subscription]
             log, start_offset = subscription.replica.log, subscription.sent_times_end
             periods = log.append_times.between(start_offset, log.log_end_offset)
             message.append_times.add(handle=subscription.handle, start_offset=start_offset, periods=periods)
             subscription.sent_times_end = log.log_end_offset
         return message
 
-    def _take_responses(self) -> list[pb.PartitionData]:
-        """As many as fit into a message; those with producer state can be large."""
+    def _pop_responses(self) -> list[pb.PartitionData]:
+        """Remove and return as many responses as fit into a message. Those with producer state can be large."""
         count = size_bytes = 0
         while count < len(self._responses) and size_bytes < MESSAGE_SIZE_BYTES_MAX:
             size_bytes += self._responses[count].ByteSize()
@@ -525,52 +542,58 @@ class ReplicaFeed:
         return taken
 
     def collect(self) -> list[PartitionUpdate]:
-        """What is ready, within credit, size and number."""
-        news, self._read_news = self._read_news, []
-        room = min(MESSAGE_SIZE_BYTES_MAX, self._credit_bytes)
-        has_no_room = self._room >= _NO_ROOM
-        for subscription in self._take_ready():
-            if subscription.is_reading or (has_no_room and self._is_held_back(subscription, news)):
+        """Build the updates for one message, within the follower's credit and the message limits."""
+        updates, self._disk_read_updates = self._disk_read_updates, []
+        remaining_bytes = min(MESSAGE_SIZE_BYTES_MAX, self._credit_bytes)
+        is_disk_full = self._follower_disk_space >= DiskSpaceLevel.NONE
+        for subscription in self._pop_ready():
+            if subscription.is_reading or (is_disk_full and self._is_held_back(subscription, updates)):
                 continue
             log = subscription.replica.log
             data: bytes | None = b""
             if subscription.next_offset < log.log_end_offset:
-                size_bytes_max = room if room < PARTITION_SIZE_BYTES_MAX else PARTITION_SIZE_BYTES_MAX
+                size_bytes_max = min(remaining_bytes, PARTITION_SIZE_BYTES_MAX)
                 if data := log.read_to_end(subscription.next_offset, size_bytes_max):
                     subscription.next_offset = log.log_end_offset
-                elif (data := self._read_part(subscription, size_bytes_max)) is None:
+                elif (data := self._read_from_cache(subscription, size_bytes_max)) is None:
                     continue
-                room -= len(data)
+                remaining_bytes -= len(data)
                 self._credit_bytes -= len(data)
-            news.append(_news(subscription, data or b""))
-        return news
+            updates.append(_build_update(subscription, data or b""))
+        return updates
 
-    def _take_ready(self) -> Iterable[FeedSubscription]:
-        """As many as one message may speak of, those first that have waited longest."""
+    def _pop_ready(self) -> Iterable[FeedSubscription]:
+        """Remove and return the ready subscriptions for one message, oldest first."""
         if len(self.ready) <= PARTITIONS_PER_MESSAGE_MAX:
             ready, self.ready = self.ready, {}
             return ready
-        some = list(islice(self.ready, PARTITIONS_PER_MESSAGE_MAX))
-        for subscription in some:
+        oldest = list(islice(self.ready, PARTITIONS_PER_MESSAGE_MAX))
+        for subscription in oldest:
             del self.ready[subscription]
-        return some
+        return oldest
 
-    def _is_held_back(self, subscription: FeedSubscription, news: list[PartitionUpdate]) -> bool:
-        """Whether the follower has no room for the partition's records. It is then told everything but these."""
+    def _is_held_back(self, subscription: FeedSubscription, updates: list[PartitionUpdate]) -> bool:
+        """Whether the follower's disk is too full for the partition's records. If so, add an update without them."""
         if self.has_disk_space_for(subscription.replica) or subscription.lacks_only_markers():
             return False
         if subscription.next_offset < subscription.replica.log.log_end_offset:
             probe("replication.feed.held_back")
             subscription.leadership.on_held_back()
-        if subscription.has_news_without_data():
-            news.append(_news(subscription, b""))
+        if subscription.has_unsent_offsets():
+            updates.append(_build_update(subscription, b""))
         return True
 
-    def _read_part(self, subscription: FeedSubscription, size_bytes_max: int) -> bytes | None:
-        """The next batches from memory, and the rest later. None if there is nothing to send now."""
+    def _read_from_cache(self, subscription: FeedSubscription, size_bytes_max: int) -> bytes | None:
+        """Return the next batches from the tail cache, and arrange for the rest to be sent later.
+
+        Return empty bytes if only the high watermark can be sent now, and None if nothing can.
+        """
         if size_bytes_max <= 0:
             probe("replication.feed.out_of_credit")
-            (self._starved if self._credit_bytes <= 0 else self.ready)[subscription] = None
+            if self._credit_bytes <= 0:
+                self._waiting_for_credit[subscription] = None
+            else:  # only this message is full
+                self.ready[subscription] = None
             return b"" if subscription.sent_high_watermark < subscription.replica.high_watermark else None
         end_offset = subscription.replica.log.log_end_offset
         try:
@@ -583,9 +606,9 @@ class ReplicaFeed:
         if read is None:
             probe("replication.feed.cold_read")
             subscription.is_reading = True
-            self._cold[subscription] = None
-            if self._cold_waiter is not None and not self._cold_waiter.done():
-                self._cold_waiter.set_result(None)
+            self._pending_disk_reads[subscription] = None
+            if self._disk_read_waiter is not None and not self._disk_read_waiter.done():
+                self._disk_read_waiter.set_result(None)
             return None
         subscription.next_offset = read.next_offset
         if read.next_offset < end_offset:
@@ -593,21 +616,21 @@ class ReplicaFeed:
         return read.data
 
     async def run_cold_reads(self) -> None:
-        """Read from disk what has left the memory, one partition after the other; until cancelled."""
+        """Read batches that are no longer cached from disk, one partition at a time, until cancelled."""
         while True:
-            if not self._cold:
-                self._cold_waiter = self._loop.create_future()
-                await self._cold_waiter
+            if not self._pending_disk_reads:
+                self._disk_read_waiter = self._loop.create_future()
+                await self._disk_read_waiter
                 continue
-            subscription = next(iter(self._cold))
-            await self._read_cold(subscription)
-            self._cold.pop(subscription, None)
+            subscription = next(iter(self._pending_disk_reads))
+            await self._read_from_disk(subscription)
+            self._pending_disk_reads.pop(subscription, None)
             subscription.is_reading = False
             if self._subscriptions.get(subscription.handle) is subscription:
                 self.ready[subscription] = None
                 self.stream.write_soon()
 
-    async def _read_cold(self, subscription: FeedSubscription) -> None:
+    async def _read_from_disk(self, subscription: FeedSubscription) -> None:
         log = subscription.replica.log
         start, end = subscription.next_offset, log.log_end_offset
         try:
@@ -625,23 +648,23 @@ class ReplicaFeed:
     def send_read(self, subscription: FeedSubscription, data: bytes, *, log_end_offset: int) -> None:
         """Send batches that were read from disk. A copy ends with the batches that reach `log_end_offset`."""
         self._credit_bytes -= len(data)
-        self._send_times_below(subscription, subscription.next_offset)
-        handle, _, high_watermark, log_start_offset, _ = _news(subscription, data)
-        self._read_news.append((handle, data, high_watermark, log_start_offset, log_end_offset))
+        self._queue_append_times(subscription, subscription.next_offset)
+        handle, _, high_watermark, log_start_offset, _ = _build_update(subscription, data)
+        self._disk_read_updates.append((handle, data, high_watermark, log_start_offset, log_end_offset))
         self.stream.write_soon()
 
 
-def _news(subscription: FeedSubscription, data: bytes) -> PartitionUpdate:
-    """What there is to tell of a partition, which counts as told from now on."""
+def _build_update(subscription: FeedSubscription, data: bytes) -> PartitionUpdate:
+    """Build a partition's update, and record its offsets as sent."""
     replica = subscription.replica
     log = replica.log
     subscription.sent_high_watermark = high_watermark = replica.high_watermark
-    subscription.sent_log_start = log_start_offset = log.log_start_offset
+    subscription.sent_log_start_offset = log_start_offset = log.log_start_offset
     return subscription.handle, data, high_watermark, log_start_offset, log.log_end_offset
 
 
-def _refusal(handle: int, replica: Replica, error: LogClusterError, start_offset: int = 0) -> pb.PartitionData:
-    """The end of a subscription; the log's range goes along, because a follower out of range cuts its log by it."""
+def _error_response(handle: int, replica: Replica, error: LogClusterError, start_offset: int = 0) -> pb.PartitionData:
+    """Build the response that ends a subscription. A follower that is out of range needs its offsets to recover."""
     start_offset = max(start_offset, replica.log.log_start_offset)
     earlier = replica.producers.below(start_offset) if isinstance(error, OffsetOutOfRange) else None
     return pb.PartitionData(

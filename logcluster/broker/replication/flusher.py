@@ -1,15 +1,16 @@
 """Group commit for one log directory: dirty logs are synced off the event loop as soon as a worker is free.
 
-Small appends go through the journal, if there is one (`journal_rounds`). This module syncs the logs of all others.
+With `flush.mode=sync`, a replica reports only flushed offsets, so every acknowledgement waits for a flush. Small
+appends go through the journal, if there is one (`journal_rounds`). This module syncs the logs of all others.
 
 An idle flusher adds no delay. The first append starts a flush at once, and appends that arrive meanwhile form the next
 round. In a round, up to `workers_max` workers sync several logs in parallel, and their completion is announced
 together. Followers then report, and leaders respond, for all of them at once. Each worker takes a small group, so
 thousands of dirty logs complete gradually instead of all at the end.
 
-New logs need several syncs. They leave one worker free for other logs and do not take part in rounds. Neither do logs
-that no request waits for, such as the copies of a move, because they may have a lot to write. `flush_lazily` flushes
-partitions with `flush.mode=async`, only to keep the recovery scan after a restart short.
+Slow flushes take no part in rounds, and leave one worker free for other logs. New logs are slow because they need
+several syncs. So are logs that no request waits for, such as the copies of a move, because they may have a lot to
+write. `flush_lazily` flushes partitions with `flush.mode=async`, only to keep the recovery scan after a restart short.
 
 A failed sync is never retried. The data counts as lost, and `on_failure` stops the directory (P8).
 """
@@ -17,6 +18,7 @@ A failed sync is never retried. The data counts as lost, and `on_failure` stops 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
@@ -32,11 +34,11 @@ from logcluster.runtime.turn_end import TurnEnd
 from logcluster.storage.journal.writer import Journal
 from logcluster.storage.log_flush import PendingFlush, run_batched
 
-NO_ROOM_PAUSE_MS: Final = 200
-"""Before a flush is tried again that found no room for the files beside the log."""
+DISK_FULL_RETRY_MS: Final = 200
+"""The delay before retrying a flush that found no disk space for the log's auxiliary files."""
 
 GROUP_MAX: Final = 64
-"""Logs that wait for one another's syncs."""
+"""The number of logs that one worker syncs together, and that therefore wait for one another."""
 
 Group = Sequence[tuple[Partition, PendingFlush]]
 
@@ -54,56 +56,57 @@ class Flusher:
         self._disk = disk
         self._on_failure = on_failure
         self.on_flush: Callable[[float], None] | None = None
-        """Told the seconds that each group took, waiting for a thread included."""
+        """Receives the duration of each group's sync in seconds, including the wait for a thread."""
         self._workers_max = workers_max
-        self._rounds: JournalRounds | None = None
+        self._journal_rounds: JournalRounds | None = None
         self._dirty: dict[Partition, None] = {}
         self._slow: dict[Partition, None] = {}
-        """Dirty, too, and likely to take longer: new logs, whose directories are to be synced as well; lazy ones."""
+        """Dirty logs that take longer: new logs, whose directories need a sync too, copies and lazy flushes."""
         self._lazy: dict[Partition, None] = {}
-        self._held_back: dict[Partition, None] = {}
-        self._held_back_waiter: asyncio.Future[None] | None = None
-        self._idle: list[asyncio.Future[None]] = []
+        """Dirty logs with `flush.mode=async`, which wait for `flush_lazily`."""
+        self._unwritten_epochs: dict[Partition, None] = {}
+        self._unwritten_epochs_waiter: asyncio.Future[None] | None = None
+        self._idle_workers: list[asyncio.Future[None]] = []
         self._has_stopped = False
         self._busy_count = 0
-        self._round: list[tuple[Group, LogClusterError | None]] = []
-        """What is synced already in the present round, or why not."""
+        self._round_results: list[tuple[Group, LogClusterError | None]] = []
+        """The groups of the current round that have finished, each with its error."""
         self._began_s: list[float] = []
-        """When the syncs of the present round began, oldest first."""
+        """The start times of the current round's syncs in progress, oldest first."""
         self._slow_began_s: list[float] = []
-        self._had_slow = False
+        self._last_group_was_slow = False
         self._drained: asyncio.Future[None] | None = None
 
     @property
     def dirty_count(self) -> int:
-        """Partitions waiting for a flush, those of `flush.mode=async` included."""
-        journaled = 0 if self._rounds is None else len(self._rounds.dirty)
+        """The number of partitions that wait for a flush, including those with `flush.mode=async`."""
+        journaled = 0 if self._journal_rounds is None else len(self._journal_rounds.dirty)
         return journaled + len(self._dirty) + len(self._slow) + len(self._lazy)
 
     @property
     def has_backlog(self) -> bool:
-        """Whether more logs wait for their syncs than one group takes."""
+        """Whether more logs wait for a sync than fit into one group."""
         return len(self._dirty) + len(self._slow) > GROUP_MAX
 
     def pending_ms(self, *, with_large: bool) -> int:
         """The age of the oldest sync in progress, or 0. New logs, copies and lazy flushes count as large."""
         began_s = self._began_s + self._slow_began_s if with_large else self._began_s
-        if self._rounds is not None and self._rounds.began_s is not None:
-            began_s = [*began_s, self._rounds.began_s]
+        if self._journal_rounds is not None and self._journal_rounds.began_s is not None:
+            began_s = [*began_s, self._journal_rounds.began_s]
         return int((asyncio.get_running_loop().time() - min(began_s)) * 1000) if began_s else 0
 
     def start(self, scope: TaskScope) -> None:
-        """Begin to work, in tasks of `scope`."""
+        """Start the workers in `scope`."""
         for number in range(self._workers_max):
-            scope.spawn(self._work(), name=f"flusher-{number}")
+            scope.spawn(self._run_worker(), name=f"flusher-{number}")
         scope.spawn(self._write_epochs(), name="epochs")
 
     def use_journal(
         self, journal: Journal, fail: Callable[[StorageFailure], object], scope: TaskScope, turn_end: TurnEnd
     ) -> None:
         """Flush small appends through the journal from now on; idempotent. `fail` must stop all logs."""
-        if self._rounds is None and not self._has_stopped:
-            self._rounds = JournalRounds(
+        if self._journal_rounds is None and not self._has_stopped:
+            self._journal_rounds = JournalRounds(
                 journal,
                 disk=self._disk,
                 scope=scope,
@@ -118,8 +121,8 @@ class Flusher:
             self.on_flush(seconds)
 
     def mark_dirty(self, partition: Partition) -> None:
-        """There is something to sync in `partition`; its `is_dirty` stays set until nothing is left to sync."""
-        replica, rounds = partition.replica, self._rounds
+        """Schedule a flush of the partition. Its `is_dirty` stays set until nothing is left to sync."""
+        replica, rounds = partition.replica, self._journal_rounds
         if not replica.is_synced_before_report and not replica.is_copying:
             self._lazy[partition] = None
         elif rounds is None or replica.is_copying:
@@ -133,58 +136,58 @@ class Flusher:
         self._lazy.pop(partition, None)
         queue = self._slow if partition.log.has_new_names or partition.replica.is_copying else self._dirty
         queue[partition] = None
-        self._wake_one()
+        self._wake_worker()
 
-    def _mark_again(self, partition: Partition) -> None:
+    def _retry_flush(self, partition: Partition) -> None:
         if not self._has_stopped and partition.log.failure is None:
             self.mark_dirty(partition)
 
     def flush_lazily(self) -> None:
-        """Flush now what `flush.mode=async` left; called once in a while."""
+        """Flush the dirty logs with `flush.mode=async`. Called periodically."""
         if self._lazy:
             self._slow.update(self._lazy)
             self._lazy = {}
-            self._wake_one()
+            self._wake_worker()
 
     def write_epochs(self, partition: Partition) -> None:
-        """The checkpoint waits for the leader epochs of this log; nobody else does."""
-        self._held_back[partition] = None
-        if self._held_back_waiter is not None and not self._held_back_waiter.done():
-            self._held_back_waiter.set_result(None)
+        """Schedule a flush that also writes the log's leader epoch history. Only the checkpoint waits for it."""
+        self._unwritten_epochs[partition] = None
+        if self._unwritten_epochs_waiter is not None and not self._unwritten_epochs_waiter.done():
+            self._unwritten_epochs_waiter.set_result(None)
 
     def stop_failed(self) -> None:
-        """The directory failed: take up nothing any more."""
+        """Drop all queued work and accept no more, because the log directory has failed."""
         self._has_stopped = True
-        for queue in (self._dirty, self._slow, self._lazy, self._held_back):
+        for queue in (self._dirty, self._slow, self._lazy, self._unwritten_epochs):
             queue.clear()
-        if self._rounds is not None:
-            self._rounds.stop()
+        if self._journal_rounds is not None:
+            self._journal_rounds.stop()
 
     def forget(self, partition: Partition) -> None:
-        """The partition is gone."""
-        for queue in (self._dirty, self._slow, self._lazy, self._held_back):
+        """Drop the queued work of a partition that is no longer hosted."""
+        for queue in (self._dirty, self._slow, self._lazy, self._unwritten_epochs):
             queue.pop(partition, None)
 
-    def _wake_one(self) -> None:
-        idle = self._idle
+    def _wake_worker(self) -> None:
+        idle = self._idle_workers
         while idle:
             future = idle.pop()
             if not future.done():
                 future.set_result(None)
                 return
 
-    async def _work(self) -> None:
+    async def _run_worker(self) -> None:
         while not self._has_stopped:
             queue = self._next_queue()
-            if not queue or (queue is self._dirty and self._round):
+            if not queue or (queue is self._dirty and self._round_results):
                 waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-                self._idle.append(waiting)
+                self._idle_workers.append(waiting)
                 await waiting
                 continue
-            self._had_slow = queue is self._slow
+            self._last_group_was_slow = queue is self._slow
             group = self._take_group(queue)
             if self._next_queue():
-                self._wake_one()
+                self._wake_worker()
             if not group:
                 continue
             if queue is self._slow:
@@ -206,29 +209,30 @@ class Flusher:
         began_s = asyncio.get_running_loop().time()
         self._began_s.append(began_s)
         try:
-            self._round.append((group, await self._sync(group)))
+            self._round_results.append((group, await self._sync(group)))
         finally:
             self._began_s.remove(began_s)
         if self._began_s:
-            return  # the last one tells of all
-        groups, self._round = self._round, []
+            return  # the last worker to finish completes the whole round
+        groups, self._round_results = self._round_results, []
         for synced, failure in groups:
             self._complete(synced, failure)
         for _ in range(min(len(self._dirty), self._workers_max)):
-            self._wake_one()
+            self._wake_worker()
 
     def _next_queue(self) -> dict[Partition, None]:
-        """What is to be flushed next; each kind gets a worker when there are several, and all when it is alone."""
+        """Choose the queue for the next group, so that neither slow nor ordinary flushes starve the others."""
         if not self._slow:
             return self._dirty
         if not self._dirty:
             reserved = 1 if self._workers_max > 2 else 0
             return self._slow if len(self._slow_began_s) < self._workers_max - reserved else self._dirty
-        return self._dirty if self._slow_began_s or self._had_slow else self._slow
+        return self._dirty if self._slow_began_s or self._last_group_was_slow else self._slow
 
     def _take_group(self, queue: dict[Partition, None]) -> Group:
-        """Take a fair share of what is dirty; a log whose flush is under way is not among it until it completes."""
-        share = min(GROUP_MAX, -(-len(queue) // max(1, self._workers_max - self._busy_count)))
+        """Remove one worker's share from the queue and prepare its flushes. Skip logs whose flush is in progress."""
+        free_workers = max(1, self._workers_max - self._busy_count)
+        share = min(GROUP_MAX, math.ceil(len(queue) / free_workers))
         group: list[tuple[Partition, PendingFlush]] = []
         for partition in list(islice(queue, share)):
             del queue[partition]
@@ -241,33 +245,33 @@ class Flusher:
         return group
 
     async def _write_epochs(self) -> None:
-        """One log after the other: nobody waits for it, and the disk has other things to do."""
+        """Write leader epoch histories one log at a time, because no request waits for them."""
         while not self._has_stopped:
-            if not self._held_back:
-                self._held_back_waiter = asyncio.get_running_loop().create_future()
-                await self._held_back_waiter
+            if not self._unwritten_epochs:
+                self._unwritten_epochs_waiter = asyncio.get_running_loop().create_future()
+                await self._unwritten_epochs_waiter
                 continue
-            partition, _ = self._held_back.popitem()
+            partition, _ = self._unwritten_epochs.popitem()
             pending = None if partition.log.failure is not None else partition.log.prepare_flush(with_epochs=True)
             if pending is not None:
                 group = [(partition, pending)]
                 self._complete(group, await self._sync(group))
 
     async def stop(self) -> None:
-        """Take up nothing more and wait for what is under way. Cancellation: flushes go on."""
+        """Accept no more work, and wait for the syncs in progress. Cancellation: the syncs continue."""
         self._has_stopped = True
-        while self._idle:
-            self._wake_one()
-        self._held_back.clear()
-        if self._rounds is not None:
-            self._rounds.stop()
-            await self._rounds.drain()
+        while self._idle_workers:
+            self._wake_worker()
+        self._unwritten_epochs.clear()
+        if self._journal_rounds is not None:
+            self._journal_rounds.stop()
+            await self._journal_rounds.drain()
         while self._busy_count:
             self._drained = asyncio.get_running_loop().create_future()
             await self._drained
 
     async def _sync(self, group: Group) -> LogClusterError | None:
-        """Sync these logs; returns why that failed, if it did."""
+        """Sync a group on a disk thread. Return the error if that fails."""
         failures: list[LogClusterError] = []
 
         def run() -> None:
@@ -289,7 +293,7 @@ class Flusher:
         return failures[0] if failures else None
 
     def _complete(self, group: Group, failure: LogClusterError | None) -> None:
-        """Tell everybody that these logs are synced, or that the disk has failed."""
+        """Advance the group's flushed offsets and notify the roles, or stop the directory after a failure."""
         failpoint("replication.flusher.before_complete")
         for partition, pending in group:
             partition.log.complete_flush(pending)
@@ -302,7 +306,7 @@ class Flusher:
         for partition, pending in group:
             partition.role.on_flushed()
             if pending.is_postponed:
-                asyncio.get_running_loop().call_later(NO_ROOM_PAUSE_MS / 1000, self._mark_again, partition)
+                asyncio.get_running_loop().call_later(DISK_FULL_RETRY_MS / 1000, self._retry_flush, partition)
             elif partition.log.failure is None and partition.log.is_dirty:
                 self.mark_dirty(partition)
             else:

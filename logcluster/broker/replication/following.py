@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
 
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.ports import LeaderStream, Times
@@ -27,14 +26,12 @@ from logcluster.storage.batch_scan import has_batch
 from logcluster.storage.log_retention import segment_runs
 from logcluster.storage.log_truncation import Truncation
 
-_NO_ROOM: Final = DiskSpaceLevel.NONE
-"""A member of an enum takes long to look up."""
-
 
 class Following(Role[int]):
     """A replica that follows a leader.
 
-    Starting it truncates nothing: only the leader's history decides that, never the high watermark.
+    Becoming a follower truncates nothing. Records above the local high watermark may be committed, so only the leader's
+    epoch history decides what is truncated.
     """
 
     __slots__ = ("_copy_throttle", "_stream", "_unused_epoch_max", "refusal", "replica", "report_timer", "state")
@@ -64,25 +61,25 @@ class Following(Role[int]):
 
     def report_range(self) -> None:
         """Send the log's offsets to the leader. Otherwise, it learns of a new log start only after the next append."""
-        self._stream.on_flushed(self)
+        self._stream.report_progress(self)
 
     def begin(self) -> None:
-        """Ask the leader for what comes next."""
+        """Subscribe to the leader."""
         # ablation truncation-by-epoch: first self.truncate_to(self.replica.high_watermark)
         self._stream.follow(self)
 
     def end(self, successor: Role[int | None], error: LogClusterError | None = None) -> None:
-        """Ask no more."""
+        """Unsubscribe from the leader."""
         self._stream.unfollow(self)
         self.set_copy_throttle(None)
 
     def on_flushed(self) -> None:
-        """Report it, if that is what the leader waits for."""
+        """Report the new flushed offset to the leader, if the topic has `flush.mode=sync`."""
         if self.replica.is_synced_before_report and self.report_timer is None:
-            self._stream.on_flushed(self)
+            self._stream.report_progress(self)
 
     def set_copy_throttle(self, bytes_per_second: int | None) -> None:
-        """A move copies the log here at this rate (0: unlimited), or no move does (None)."""
+        """Set the rate at which a move copies the log to this replica (0: unlimited), or None if no move does."""
         if bytes_per_second == self._copy_throttle:
             return
         self._copy_throttle = bytes_per_second
@@ -93,13 +90,13 @@ class Following(Role[int]):
             self._send_delayed_report()
 
     def on_subscribe(self) -> None:
-        """A new subscription starts. The leader sends it as a copy if a move is adding this replica."""
+        """Prepare for a new subscription. The leader sends it as a copy if a move is adding this replica."""
         self.replica.is_copying = self._copy_throttle is not None
         log = self.replica.log
         log.append_times.truncate(log.log_end_offset)  # this leader may have other records beyond it
 
     def on_copied(self, size_bytes: int, leader_end_offset: int, throttles: CopyThrottles) -> None:
-        """A chunk of the copy was appended. Delaying its report keeps the leader's window closed."""
+        """Throttle a move's copy after a chunk was appended. Delaying the report keeps the leader's window closed."""
         replica = self.replica
         replica.is_copying = replica.log.log_end_offset < leader_end_offset
         now_ms = replica.clock.monotonic_ms()
@@ -112,16 +109,16 @@ class Following(Role[int]):
 
     def _send_delayed_report(self) -> None:
         self.report_timer = None
-        self._stream.on_flushed(self)
+        self._stream.report_progress(self)
 
     def append(self, data: bytes, times: Times | None = None) -> bool:
-        """Append whole batches as the leader stamped them, after checking every checksum (P8).
+        """Verify the leader's batches and append them unchanged (P8). Return False if they wait for a log restart.
 
-        Producers are recorded, never judged. Returns false if the batches wait for a truncation.
+        The producer state is updated without checking sequence numbers, which the leader has done.
 
         Raises:
             CorruptMessage: see `check_replicated`; nothing was written.
-            DiskFull: some or none were written; ask again when there is room.
+            DiskFull: some batches may have been written. Subscribe again when there is space.
             StorageFailure: the disk failed.
         """
         replica = self.replica
@@ -131,32 +128,32 @@ class Following(Role[int]):
         # ablation reserve-for-others: False
         if (
             replica.space is not None
-            and (room := replica.space.take(len(data))) >= _NO_ROOM
-            and room.for_topic(is_internal=replica.is_internal) is _NO_ROOM
-            and has_batch(data, CONTROL_FLAG, is_set=False)  # markers are small, and let others make room
+            and (level := replica.space.take(len(data))) >= DiskSpaceLevel.NONE
+            and level.for_topic(is_internal=replica.is_internal) is DiskSpaceLevel.NONE
+            and has_batch(data, CONTROL_FLAG, is_set=False)  # markers are small, and let retention free space
         ):
             probe("replication.follower.full_disk_refused_batches")
             raise DiskFull("this follower's disk is full", topic=replica.topic, partition=replica.index)
         if headers[0].base_offset < log.log_end_offset:
-            self._begin_inside_batch(data, headers, wall_ms, now_ms)
+            self._restart_inside_batch(data, headers, wall_ms, now_ms)
             return False
         if len(headers) == 1 or log.append_times.end_offset <= log.log_end_offset:
             self._write(data, headers, wall_ms, now_ms)
         else:
-            self._write_runs(data, headers, wall_ms, now_ms)
+            self._write_by_segment(data, headers, wall_ms, now_ms)
         return True
 
-    def _write_runs(self, data: bytes, headers: Sequence[BatchHeader], wall_ms: int, now_ms: int) -> None:
+    def _write_by_segment(self, data: bytes, headers: Sequence[BatchHeader], wall_ms: int, now_ms: int) -> None:
         log, position = self.replica.log, 0
         for run in segment_runs(headers, log.append_times, log.config.segment_ms, wall_ms):
             start, position = position, position + sum(header.size_bytes for header in run)
             self._write(data[start:position], run, wall_ms, now_ms)
 
-    def _begin_inside_batch(self, data: bytes, headers: Sequence[BatchHeader], wall_ms: int, now_ms: int) -> None:
-        """The log is empty, and the first batch holds its start but begins below it.
+    def _restart_inside_batch(self, data: bytes, headers: Sequence[BatchHeader], wall_ms: int, now_ms: int) -> None:
+        """Append to an empty log whose start offset lies inside the first batch.
 
-        The files restart at that batch, and the log starts where it did: what was deleted stays hidden (KAFKA-6975). A
-        crash in between leaves an empty log, or one that starts with the batch.
+        The files restart at the batch's base offset. The log start offset is unchanged, so that deleted records stay
+        hidden (KAFKA-6975). A crash in between leaves an empty log, or one that starts with the batch.
         """
         probe("storage.log.begins_inside_batch")
         replica, base_offset = self.replica, headers[0].base_offset
@@ -170,7 +167,7 @@ class Following(Role[int]):
             self._complete_truncation(truncation)
             log.append_times.adopt(0, periods)
             try:
-                self._write_runs(data, headers, wall_ms, now_ms)
+                self._write_by_segment(data, headers, wall_ms, now_ms)
             finally:  # a full disk may take only some batches, or none
                 log.advance_log_start(min(start_offset, log.log_end_offset))
                 replica.hide_below(min(hidden_offset, log.log_end_offset))
@@ -183,26 +180,26 @@ class Following(Role[int]):
         log, first = replica.log, headers[0]
         if first.leader_epoch < self._unused_epoch_max and first.leader_epoch < (log.leader_epochs.latest or 0):
             probe("replication.follower.unused_epoch_dropped")
-            # This replica once led an epoch in which it wrote nothing; what comes now was written before it.
+            # This replica led an epoch in which it wrote nothing, and these batches are from an older epoch.
             log.leader_epochs.truncate_from_end(log.log_end_offset)
-        log.append(data, headers, wall_ms, True)
+        log.append(data, headers, now_ms=wall_ms, allow_gap=True)
         replica.replicated_record_count += replica.record_producers(data, headers, now_ms)
         replica.replicated_size_bytes += len(data)
         if not replica.is_dirty:
             replica.mark_dirty()
 
     def learn_high_watermark(self, high_watermark: int) -> None:
-        """The leader says what is committed."""
+        """Adopt the leader's high watermark, up to the local log end offset."""
         if self.state.on_leader_high_watermark(high_watermark, self.replica.log.log_end_offset):
             self.replica.commit_to(self.state.high_watermark)
 
     def truncate_to(self, offset: int) -> None:
-        """Begin to cut what the leader does not have. Raises `LogClusterError` if the log has failed."""
+        """Start truncating the log to `offset`. Raises `LogClusterError` if the log has failed."""
         if (truncation := self.replica.begin_truncation(offset)) is not None:
             self._stream.truncate(self, truncation, partial(self._complete_truncation, truncation))
 
     def restart_at(self, offset: int, producers: bytes = b"") -> None:
-        """Begin to drop everything, and to start where the leader's log starts. Raises as `truncate_to`.
+        """Start discarding the whole log, to continue at `offset`. Raises as `truncate_to`.
 
         Args:
             producers: the leader's snapshot of the producer state below `offset`, if there is any.
@@ -218,5 +215,5 @@ class Following(Role[int]):
         self.state.check(self.replica.log.log_end_offset)
 
     def describe(self) -> str:
-        """For transcripts."""
+        """See `Role`."""
         return self.state.describe()

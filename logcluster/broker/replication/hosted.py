@@ -51,7 +51,7 @@ log = get_logger("replicas")
 
 CONFIG_COST: Final = 20
 DELETION_COST: Final = 300
-"""Of one partition, in the unit of `LoopTurns`."""
+"""The cost of deleting one partition. Both costs are in the unit of `LoopBudget`."""
 
 
 class HostedPartitions:
@@ -100,18 +100,18 @@ class HostedPartitions:
         return iter(self.by_id.values())
 
     def led(self) -> Iterator[Leadership]:
-        """Every partition that this broker leads."""
+        """Yield the leadership of every partition that this broker leads."""
         for partition in self.by_id.values():
             role = partition.role
             if isinstance(role, Leadership):
                 yield role
 
     def partition(self, topic: str, index: int) -> Partition:
-        """The hosted replica, in whatever role.
+        """Return the hosted partition, in any role.
 
         Raises:
-            UnknownTopicOrPartition: there is no such partition, as far as known here.
-            NotLeaderOrFollower: it is elsewhere; facts name the leader.
+            UnknownTopicOrPartition: this broker's metadata has no such partition.
+            NotLeaderOrFollower: it is not hosted here. The error's facts name the leader.
         """
         partitions = self._by_topic.get(topic)
         partition = None if partitions is None else partitions.get(index)
@@ -141,15 +141,15 @@ class HostedPartitions:
     # -- hosting -------------------------------------------------------------------------------------------------
 
     async def load_producers(self, disk: DiskExecutor) -> None:
-        """Read the producer state of every log that is there, so that `open` need not wait for the disk.
+        """Load the producer state of every existing log, so that `open` need not wait for the disk.
 
         Raises:
             StorageFailure: the disk failed.
         """
         torn = self._log_manager.torn.end_offsets()
-        async for some in in_turns(list(self._log_manager.logs()), self._host.clock):
-            loaded = await disk.run(partial(_load_all, some, self._host.clock.monotonic_ms()))
-            for stored, producers in zip(some, loaded, strict=True):
+        async for logs in in_turns(list(self._log_manager.logs()), self._host.clock):
+            loaded = await disk.run(partial(_load_all, logs, self._host.clock.monotonic_ms()))
+            for stored, producers in zip(logs, loaded, strict=True):
                 if stored.topic_id_partition in torn:
                     log.warning("log_torn", partition=str(stored.topic_partition), end_offset=stored.log_end_offset)
                 if isinstance(producers, CorruptLog):
@@ -158,7 +158,7 @@ class HostedPartitions:
                     self._loaded_producers[stored.topic_id_partition] = producers
 
     def open(self, topic: TopicImage, registration: PartitionRegistration) -> Partition:
-        """Open or create the log and build the partition around it, in place of one whose log has failed.
+        """Open or create a partition's log and host it. This replaces a hosted partition whose log has failed.
 
         Raises:
             CorruptLog: the log is damaged, and has not been replaced.
@@ -187,33 +187,33 @@ class HostedPartitions:
         return partition
 
     def new_damage(self, key: TopicIdPartition) -> CorruptLog | None:
-        """The damage of a log that is still hosted, or not marked as quarantined yet."""
+        """Return the error of a damaged log that is still hosted, or not yet marked as quarantined."""
         partition = self.by_id.get(key)
         stored = self._log_manager.unmarked.get(key) if partition is None else partition.log
         return stored.failure if stored is not None and isinstance(stored.failure, CorruptLog) else None
 
     def mark_damaged(self, key: TopicIdPartition, on_marked: Callable[[], None]) -> None:
-        """Call back once a restart would find the log quarantined."""
+        """Durably mark a log as quarantined, and then call `on_marked`."""
 
         def complete(error: LogClusterError | None) -> None:
             if isinstance(error, Overloaded):
                 asyncio.get_running_loop().call_later(RETRY_MS / 1000, self.mark_damaged, key, on_marked)
-            elif error is None:  # otherwise the directory has stopped, and says so itself
+            elif error is None:  # otherwise the log directory has failed, and reports that itself
                 on_marked()
 
         mark = partial(self._log_manager.mark_quarantined, key)
         self.changes.when_idle(key, partial(self.changes.run, key, mark, complete))
 
     def note_in_sync(self, key: TopicIdPartition) -> None:
-        """The replica is in the ISR, so it has all committed records."""
+        """Mark a replica as verified: it is in the ISR, so it has all committed records."""
         self._log_manager.unverified.clear(key)
 
     def note_assigned_at_startup(self, registrations: Iterable[PartitionRegistration]) -> None:
-        """These are the partitions with a replica here at the first registration of this process."""
+        """Record the partitions that are assigned to this broker when its process first registers."""
         self._log_manager.unverified.begin(TopicIdPartition(one.topic_id, one.partition) for one in registrations)
 
     def update_remote_log(self, key: TopicIdPartition) -> None:
-        """Give a partition the state of its records in the object store, if it is hosted and has to do with one."""
+        """Pass the state of its records in the object store to a hosted partition that is, or was, tiered."""
         partition, remote = self.by_id.get(key), self.image.remote_log(key)
         if partition is None or (remote == NO_REMOTE_LOG and not partition.replica.config.remote_storage_enable):
             return
@@ -225,7 +225,7 @@ class HostedPartitions:
             self.tiering_due.notify()
 
     def remove(self, partition: Partition) -> None:
-        """Host a partition no more whose role has ended; its log stays."""
+        """Stop hosting a partition whose role has ended. Its log is kept."""
         self.by_id.pop(partition.topic_id_partition, None)
         self.tiered.pop(partition.topic_id_partition, None)
         self._flusher.forget(partition)
@@ -236,7 +236,7 @@ class HostedPartitions:
                 del self._by_topic[partition.topic]
 
     def clear(self) -> list[Partition]:
-        """Host nothing more; returns what was hosted, with its logs still open."""
+        """Stop hosting all partitions and return them, with their logs still open."""
         partitions = list(self)
         self.by_id.clear()
         self.tiered.clear()
@@ -244,7 +244,7 @@ class HostedPartitions:
         return partitions
 
     def set_config(self, topic_id: TopicId) -> Iterator[int]:
-        """Take over a topic's changed settings, a partition in each step."""
+        """Apply a topic's changed settings, one partition per step. Each step yields its cost."""
         topic = self.image.topics.get(topic_id)
         if topic is None:
             return
@@ -267,7 +267,7 @@ class HostedPartitions:
         partition.set_config(config)
 
     def _log_config(self, topic: str, config: TopicConfig) -> LogConfig:
-        """What of a topic's settings concerns the log, within the broker's own bounds."""
+        """Derive a log's configuration from the topic's settings, within the broker's own limits."""
         is_deleted = config.is_deleted and not config.restore_id and not config.standby_source
         segment_bytes = min(config.segment_bytes, self._segment_bytes_max)
         if config.is_compacted:
@@ -285,19 +285,19 @@ class HostedPartitions:
     # -- deleting ------------------------------------------------------------------------------------------------
 
     def hide_topic(self, topic: TopicImage) -> None:
-        """Requests for a deleted topic's name find nothing from now on, or a topic created since."""
+        """Remove a deleted topic from the lookup by name, unless a newer topic already has that name."""
         partitions = self._by_topic.get(topic.name)
         if partitions and next(iter(partitions.values())).topic_id == topic.topic_id:
             del self._by_topic[topic.name]
 
     def delete_topic(self, topic: TopicImage) -> Iterator[int]:
-        """A committed deletion, a partition in each step."""
+        """Delete the replicas of a topic whose deletion is committed, one partition per step."""
         for index in topic.partitions:
             has_deleted = self.delete(TopicIdPartition(topic.topic_id, index))
             yield DELETION_COST if has_deleted else 1
 
     def delete_removed_topics(self) -> Iterator[int]:
-        """Deletions this broker slept through. Logs the metadata does not know are kept."""
+        """Delete the logs of topics that were deleted while this broker was down. Logs of unknown topics are kept."""
         image = self.image
         for stored in list(self._log_manager.logs()):
             if stored.topic_id in image.deleted_topic_ids:

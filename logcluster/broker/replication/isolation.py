@@ -1,4 +1,4 @@
-"""What a leader that has lost contact with the controller tells the clients that wait for it.
+"""The errors that a leader returns to waiting clients after it has lost contact with the controller.
 
 It may have been replaced without knowing it. A reader would see an idle partition, and a writer would wait for its
 timeout. Both get errors after which every client looks up the leader again.

@@ -1,8 +1,8 @@
 """Sends the ISR changes of the partitions that this broker leads to the controller, many partitions per request.
 
 One request is in flight at a time, and changes that become due meanwhile go into the next one. `LeaderState` interprets
-each response. A proposal with an unknown outcome is sent again unchanged, so it can only make commits harder.
-`LeaderState` must learn of every unknown outcome, so the controller client never resends such a proposal by itself.
+each response. A proposal with an unknown outcome is sent again unchanged, so it can only make the commit condition
+stricter. `LeaderState` must learn of every unknown outcome, so the controller client never resends such a proposal.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class IsrController(Protocol):
     """The part of the controller's client that is used here."""
 
     async def alter_partitions(self, request: pb.AlterPartitionsRequest) -> pb.AlterPartitionsResponse:
-        """Raises LogClusterError, definite or not."""
+        """Send the request once. Raises `LogClusterError`, which may be indefinite."""
         ...
 
 
@@ -46,19 +46,19 @@ class IsrUpdates:
         self._broker_epoch = broker_epoch
         self._clock = clock
         self._requested: dict[Leadership, None] = {}
-        self._unanswered: dict[Leadership, IsrProposal] = {}
+        self._to_resend: dict[Leadership, IsrProposal] = {}
         self._waiter: asyncio.Future[None] | None = None
 
     def request(self, leadership: Leadership) -> None:
-        """Look at it soon: its in-sync set may have to change."""
+        """Check soon whether the partition's ISR must change, and propose the change."""
         self._requested[leadership] = None
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
     async def run(self) -> None:
-        """Send what is due; until cancelled."""
+        """Send the proposals until cancelled."""
         while True:
-            if not self._requested and not self._unanswered:
+            if not self._requested and not self._to_resend:
                 self._waiter = asyncio.get_running_loop().create_future()
                 await self._waiter
                 self._waiter = None
@@ -71,10 +71,10 @@ class IsrUpdates:
 
     def _collect(self) -> dict[Leadership, IsrProposal]:
         proposals: dict[Leadership, IsrProposal] = {}
-        for leadership, proposal in self._unanswered.items():
+        for leadership, proposal in self._to_resend.items():
             if not leadership.is_over and leadership.state.pending is proposal:
                 proposals[leadership] = proposal
-        self._unanswered = {}
+        self._to_resend = {}
         now_ms = self._clock.monotonic_ms()
         for leadership in list(self._requested)[:PARTITIONS_PER_REQUEST_MAX]:
             del self._requested[leadership]
@@ -84,7 +84,7 @@ class IsrUpdates:
         return proposals
 
     async def _send(self, proposals: dict[Leadership, IsrProposal]) -> bool:
-        """Send one request and take in the answer; returns whether something is to be sent again."""
+        """Send one request and apply its response. Return whether any proposal must be resent."""
         broker_epoch = self._broker_epoch()
         request = pb.AlterPartitionsRequest(broker_id=self._broker_id, broker_epoch=broker_epoch or 0)
         for leadership, proposal in proposals.items():
@@ -116,23 +116,23 @@ class IsrUpdates:
                 continue
             result = results.get((leadership.replica.topic_id, leadership.replica.index))
             if result is None:
-                reaction = self._refused(leadership, proposal, failure, of=len(proposals))
+                reaction = self._on_error(leadership, proposal, failure, of=len(proposals))
             elif result.HasField("error"):
-                reaction = self._refused(leadership, proposal, error_from_detail(result.error), of=len(proposals))
+                reaction = self._on_error(leadership, proposal, error_from_detail(result.error), of=len(proposals))
             else:
-                reaction = self._applied(leadership, proposal, result, of=len(proposals))
+                reaction = self._on_success(leadership, proposal, result, of=len(proposals))
             applied += reaction is AlterReaction.APPLIED
             if reaction is AlterReaction.RETRY:
-                self._unanswered[leadership] = proposal
+                self._to_resend[leadership] = proposal
                 must_retry = True
             elif reaction is AlterReaction.SETTLE and leadership.state.pending:
-                self._unanswered[leadership] = leadership.state.pending
+                self._to_resend[leadership] = leadership.state.pending
                 must_retry = True
         if len(proposals) > FEW:
             log.info("in_sync_changes_answered", partitions=len(proposals), applied=applied)
         return must_retry
 
-    def _applied(
+    def _on_success(
         self, leadership: Leadership, proposal: IsrProposal, result: pb.AlterPartitionResult, *, of: int
     ) -> AlterReaction:
         in_sync_before = leadership.state.in_sync_replicas
@@ -146,11 +146,11 @@ class IsrUpdates:
         )
         if reaction is AlterReaction.APPLIED:
             failpoint("replication.isr.before_release")
-            log_in_sync_change(leadership, in_sync_before, of=of, why_out=lambda _: "lagging")
+            log_in_sync_change(leadership, in_sync_before, of=of, removal_reason=lambda _: "lagging")
             leadership.on_isr_committed()
         return reaction
 
-    def _refused(
+    def _on_error(
         self, leadership: Leadership, proposal: IsrProposal, error: LogClusterError, *, of: int
     ) -> AlterReaction:
         reaction = leadership.state.on_alter_error(proposal, error, self._clock.monotonic_ms())

@@ -64,7 +64,7 @@ class JournalRounds:
     def wake(self) -> None:
         """Start a round soon."""
         self.is_busy = True
-        self._turn_end.add_last(self._begin)
+        self._turn_end.add_last(self._begin_round)
 
     def stop(self) -> None:
         """Start no more rounds."""
@@ -76,7 +76,8 @@ class JournalRounds:
         if self._syncing is not None:
             await asyncio.wait([self._syncing])
 
-    def _begin(self) -> None:
+    def _begin_round(self) -> None:
+        """Write the appends of up to `PARTITIONS_PER_TURN` dirty partitions to the journal, and start its sync."""
         if self._has_stopped:
             return
         partitions, self.dirty = self.dirty, {}
@@ -92,12 +93,12 @@ class JournalRounds:
         if written.accepted:
             self._start_sync(written)
         else:
-            self._end()
+            self._end_round()
 
     def _start_sync(self, written: Round[Partition]) -> None:
         disk, work, began_s = self._disk, partial(self._sync, written), perf_counter()
         if isinstance(disk, ThreadedDisk):
-            syncing = disk.submit(work)  # saves the turns of a task
+            syncing = disk.submit(work)  # a task would take additional turns of the event loop
         else:
             syncing = self._scope.spawn(disk.run(work), name="journal")
         self._syncing, self.began_s = syncing, self._loop.time()
@@ -112,6 +113,7 @@ class JournalRounds:
         return None
 
     def _complete(self, written: Round[Partition], began_s: float, syncing: asyncio.Future[OSError | None]) -> None:
+        """Advance the flushed offsets of the round's partitions, and notify their roles."""
         self._syncing = self.began_s = None
         if syncing.cancelled():
             return
@@ -131,9 +133,9 @@ class JournalRounds:
                 partition.role.on_flushed()
         except Exception as fault:  # noqa: BLE001 - the other partitions would wait forever, so the node must stop
             self._scope.report_fault("journal", fault)
-        self._end()
+        self._end_round()
 
-    def _end(self) -> None:
+    def _end_round(self) -> None:
         self.is_busy = False
         if self.dirty:
             self.wake()

@@ -1,6 +1,6 @@
 """Confirms that a leader had not been replaced when a request arrived, which makes its end offset linearizable.
 
-It probes the voters and the electable followers, and `core.replication.metadata_positions` judges their responses.
+It probes the voters and the electable followers, and `core.replication.metadata_positions` evaluates their responses.
 Each node has at most one probe in flight, which serves all partitions and all requests that arrived before it was sent.
 """
 
@@ -27,7 +27,7 @@ from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb, con
 from logcluster.wire.status import is_connection_refused
 
 TIMEOUT_MS: Final = 3_000
-"""Less than clients wait for a lookup."""
+"""Shorter than the clients' timeout for an offset lookup."""
 RETRY_MS: Final = 100
 
 
@@ -106,16 +106,16 @@ class LeaderProofs:
             for node_id, peer in ended.items():
                 if peer.position is not None:
                     positions.setdefault(node_id, peer.position)
-            rivals = possible_successors(image.offset, leadership.state.electable_followers, positions)
-            if not rivals or covers_all_commits(image.offset, positions.values()):
+            successors = possible_successors(image.offset, leadership.state.electable_followers, positions)
+            if not successors or covers_all_commits(image.offset, positions.values()):
                 return
             now_ms = self._clock.monotonic_ms()
             probes.deadline_ms = probes.deadline_ms or now_ms + TIMEOUT_MS
             if now_ms >= probes.deadline_ms or self._may_be_replaced(key):
                 break
-            if self._is_last_survivor(rivals, ended):
+            if self._is_last_survivor(successors, ended):
                 return
-            self._ask(rivals, positions)
+            self._start_probes(successors, positions)
             await self._changed.wait(RETRY_MS)
         raise NotLeaderOrFollower(
             "the broker may no longer be the leader, so it does not know the end of the partition",
@@ -124,19 +124,20 @@ class LeaderProofs:
             partition=leadership.replica.index,
         )
 
-    def _is_last_survivor(self, rivals: list[int], ended: Mapping[int, _Peer]) -> bool:
-        """Whether the rivals have exited, and with them the quorum. No proof can come, but the log must stay readable.
+    def _is_last_survivor(self, successors: list[int], ended: Mapping[int, _Peer]) -> bool:
+        """Whether the possible successors and the quorum have exited.
 
-        A firewall only resets connections, whereas the exit of a process closes them.
+        No proof is possible then, but the log must stay readable. A firewall only resets connections, whereas the exit
+        of a process closes them.
         """
         down = {node_id for node_id, peer in ended.items() if peer.is_refused}
         voters = self._voters()
         is_quorum_down = 2 * len(down & voters.keys()) >= len(voters)
-        return is_quorum_down and down.issuperset(rivals) and any(ended[node_id].was_closed for node_id in down)
+        return is_quorum_down and down.issuperset(successors) and any(ended[node_id].was_closed for node_id in down)
 
-    def _ask(self, rivals: list[int], positions: Mapping[int, MetadataPosition]) -> None:
+    def _start_probes(self, successors: list[int], positions: Mapping[int, MetadataPosition]) -> None:
         brokers = self._loader.image.brokers
-        followers = {one: Endpoint(brokers[one].host, brokers[one].lane_port) for one in rivals if one in brokers}
+        followers = {one: Endpoint(brokers[one].host, brokers[one].lane_port) for one in successors if one in brokers}
         for node_id, endpoint in {**self._voters(), **followers}.items():
             peer = self._peers.setdefault(node_id, _Peer())
             if node_id not in positions and not peer.is_probing and not self._scope.is_closed:

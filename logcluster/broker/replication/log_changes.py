@@ -27,14 +27,14 @@ from logcluster.storage.log_manager import LogManager
 from logcluster.storage.log_truncation import Truncation
 
 GROUP_MAX: Final = 128
-"""Logs that wait for one another's syncs."""
+"""The number of logs that are changed together, and that therefore wait for one another's syncs."""
 COMPLETIONS_PER_TURN: Final = 8
 """The completion of a truncation may load a snapshot of the producer state, or append batches."""
 RETRY_MS: Final = 100
-"""Before a change continues that ran out of descriptors or memory."""
+"""The delay before resuming a change that ran out of file descriptors or memory."""
 
 
-class _Cut(NamedTuple):
+class _TruncationJob(NamedTuple):
     truncation: Truncation
     complete: Callable[[], None]
 
@@ -63,7 +63,7 @@ class LogChanges:
         self._scope = scope
         self._busy: dict[TopicIdPartition, list[Callable[[], None]]] = {}
         """The callbacks that wait for each busy log."""
-        self._cuts: deque[_Cut] = deque()
+        self._truncations: deque[_TruncationJob] = deque()
         self._jobs: deque[_Job] = deque()
         self._worker: asyncio.Task[None] | None = None
         self._has_stopped = False
@@ -81,10 +81,10 @@ class LogChanges:
 
     def truncate(self, truncation: Truncation, complete: Callable[[], None]) -> None:
         """Run the truncation of an idle log, after any flush in progress, and then call `complete`."""
-        self._occupy(truncation.key)
+        self._mark_busy(truncation.key)
 
         def enqueue() -> None:
-            self._cuts.append(_Cut(truncation, complete))
+            self._truncations.append(_TruncationJob(truncation, complete))
             self._start()
 
         truncation.files.after_flush(enqueue)
@@ -93,7 +93,7 @@ class LogChanges:
         self, key: TopicIdPartition, work: Callable[[], None], complete: Callable[[LogClusterError | None], None]
     ) -> None:
         """Run other blocking work on an idle log, and then call `complete` with its error, if any."""
-        self._occupy(key)
+        self._mark_busy(key)
         self._jobs.append(_Job(key, work, complete))
         self._start()
 
@@ -103,7 +103,7 @@ class LogChanges:
         if self._worker is not None:
             await asyncio.wait([self._worker])
 
-    def _occupy(self, key: TopicIdPartition) -> None:
+    def _mark_busy(self, key: TopicIdPartition) -> None:
         invariant(key not in self._busy, "a log must have one change at a time", partition=key)
         self._busy[key] = []
 
@@ -119,11 +119,11 @@ class LogChanges:
 
     async def _work(self) -> None:
         try:
-            while (self._jobs or self._cuts) and not self._has_stopped:
+            while (self._jobs or self._truncations) and not self._has_stopped:
                 if self._jobs:
                     await self._run_jobs(_take_group(self._jobs))
-                if self._cuts and not self._has_stopped:
-                    await self._run_cuts(_take_group(self._cuts))
+                if self._truncations and not self._has_stopped:
+                    await self._run_truncations(_take_group(self._truncations))
         finally:
             self._worker = None
 
@@ -132,18 +132,18 @@ class LogChanges:
         for job in jobs:
             self._release(job.key, partial(job.complete, job.error))
 
-    async def _run_cuts(self, cuts: Sequence[_Cut]) -> None:
+    async def _run_truncations(self, jobs: Sequence[_TruncationJob]) -> None:
         while True:
-            group = self._log_manager.prepare_truncations([cut.truncation for cut in cuts])
+            group = self._log_manager.prepare_truncations([job.truncation for job in jobs])
             await self._disk.run(group.run)
             group.end()
             is_last = self._has_stopped
-            ended = [cut for cut in cuts if is_last or cut.truncation.interruption is None]
-            cuts = [cut for cut in cuts if not is_last and cut.truncation.interruption is not None]
-            async for some in in_turns(ended, self._clock, size=COMPLETIONS_PER_TURN):
-                for truncation, complete in some:
+            ended = [job for job in jobs if is_last or job.truncation.interruption is None]
+            jobs = [job for job in jobs if not is_last and job.truncation.interruption is not None]
+            async for chunk in in_turns(ended, self._clock, size=COMPLETIONS_PER_TURN):
+                for truncation, complete in chunk:
                     self._release(truncation.key, complete)
-            if not cuts:
+            if not jobs:
                 return
             await self._clock.sleep_ms(RETRY_MS)
 

@@ -38,19 +38,20 @@ from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_flush import SYNCER
 from logcluster.storage.log_manager import LogManager
 
-TURN_MS: Final = 100
+TICK_MS: Final = 100
 EPOCHS_PER_TURN: Final = 10
 EPOCHS_PAUSE_MS: Final = 2_000
-"""After many roles have changed, epochs are not written for so long: everybody writes, and each sync delays others."""
+"""How long epoch histories are not written after many role changes. Each sync would delay the clients' retries."""
 ROLE_CHANGES_MANY: Final = 100
-QUEUES_CHECK_MS: Final = 1_000
-"""Queues of the kernel that nobody has used for so long are given back: see `FileSyncer.release_unused`."""
+IDLE_QUEUES_CHECK_MS: Final = 1_000
+"""Kernel I/O queues that were idle for this long are released; see `FileSyncer.release_unused`."""
 TRASH_DELAY_MS: Final = 60_000
-"""Renamed files stay this long, so that readers that opened them can finish; not when the disk is short of room."""
+"""Deleted segments are kept this long so that their readers can finish, unless the disk is low on space."""
 AT_ONCE: Final = 0
+"""The due time of trash that is removed in the next tick."""
 SPACE_CHECK_MS: Final = 1_000
-"""Others write to the disk, too. While it is short of room, every turn looks."""
-TRIMMED_PER_TURN: Final = 5
+"""Free space is polled, because other processes use the disk too. While it is low, every tick measures it."""
+TRIMMED_PER_TICK: Final = 5
 """Deleting the active segment of a log starts a new one, which waits for the disk."""
 SWEPT_PRODUCERS_PER_TURN: Final = 10_000
 SWEPT_PARTITION_COST: Final = 20
@@ -58,9 +59,12 @@ LOG_START_TIMEOUT_MS: Final = 8_000
 LOG_START_RETRY_MS: Final = 500
 """A checkpoint is skipped if any log is truncated meanwhile."""
 EARLY_RETENTION_MS: Final = 2_000
-"""So often retention runs while the disk is short of room."""
+"""The retention interval while the disk is low on space."""
 EARLY_BALLAST_RESERVES: Final = 8
-"""A disk with less free could fill before the first checkpoint, and the ballast would then come out of the reserve."""
+"""With fewer reserves of free space than this, the ballast file is created at once.
+
+Such a disk could fill before the first checkpoint, and the ballast would then come out of the reserve.
+"""
 APPEND_TIMES_BYTES_PER_MS: Final = 100
 """A larger file of append times is written less often."""
 
@@ -82,7 +86,7 @@ class ReplicaMaintenance:
         release: given the offset below which retention wants to delete a partition's records, returns the offset below
             which it may do so now. It is not consulted while the disk is full.
         may_delete: see `ReplicaManager.delete_only_while`.
-        make_room: see `ReplicaManager.watch_low_disk_space`.
+        free_space: see `ReplicaManager.watch_low_disk_space`.
         read_offset: see `ReplicaManager.keep_unread`.
     """
 
@@ -99,7 +103,7 @@ class ReplicaMaintenance:
     ) -> None:
         self.release: Callable[[Partition, int], int] | None = None
         self.may_delete: Callable[[], bool] = lambda: True
-        self.make_room: Callable[[], None] = lambda: None
+        self.free_space: Callable[[], None] = lambda: None
         self.read_offset: Callable[[TopicIdPartition, int], int] = lambda _, offset: offset
         self.producer_budget: ProducerBudget | None = None
         self.holds = DeletionHolds()
@@ -108,7 +112,7 @@ class ReplicaMaintenance:
         self._log_manager = log_manager
         self._flusher = flusher
         self._isr_updates = isr_updates
-        self.allowance_ms: Callable[[], int] = int
+        self.allowance_ms: Callable[[], int] = lambda: 0
         self._clock = clock
         self._disk = disk
         self._waiting: dict[Leadership, None] = {}
@@ -118,8 +122,8 @@ class ReplicaMaintenance:
         self._checkpoints_due = 0
         self._checkpointing = asyncio.Lock()
         self._checkpoint_wanted = asyncio.Event()
-        self._has_new_times = False
-        self._next_times_ms = 0
+        self._has_new_append_times = False
+        self._next_append_times_ms = 0
         self._checkpointed = Signal()
         self._next_epochs_ms = 0
         self._trash: list[tuple[int, list[str]]] = []
@@ -128,43 +132,43 @@ class ReplicaMaintenance:
         self._has_ballast = False
 
     def watch_waiters(self, leadership: Leadership) -> None:
-        """Somebody waits for a commit there."""
+        """Check the deadlines of the requests that wait for a commit, until none is left."""
         self._waiting[leadership] = None
 
     def awaited_leaderships(self) -> list[Leadership]:
-        """Those in which a writer may be waiting for a commit."""
+        """The leaderships in which a request may be waiting for a commit."""
         return list(self._waiting)
 
     def note_activity(self) -> None:
-        """Something was appended: the next two checkpoints are worth writing (the second one sees it committed)."""
+        """Enable the next two checkpoints after an append. The second one records it as committed."""
         self._checkpoints_due = 2
 
     def note_trimmed(self, key: TopicIdPartition) -> None:
-        """A log's start has moved: delete the segments below it without waiting for the next retention check."""
+        """Delete the segments below a log's new start offset, without waiting for the next retention check."""
         self._trimmed[key] = None
 
-    def settle(self, partition: Partition) -> None:
+    def flush_and_checkpoint(self, partition: Partition) -> None:
         """Flush a log and write a checkpoint soon, because compaction waits for both."""
         self._flusher.write_epochs(partition)
         self.note_activity()
         self._checkpoint_wanted.set()
 
     def note_role_changes(self, count: int) -> None:
-        """So many partitions are about to change roles; of many, clients then send all that has waited."""
-        self._has_new_times = True
+        """Pause the writing of epoch histories if many partitions change roles, because their clients all retry."""
+        self._has_new_append_times = True
         if count >= ROLE_CHANGES_MANY:
             self._next_epochs_ms = self._clock.monotonic_ms() + EPOCHS_PAUSE_MS
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Run the periodic tasks until cancelled."""
         clock = self._clock
         settings = self.settings
         start_ms = clock.monotonic_ms()
         next_in_sync_ms = start_ms + settings.in_sync_check_interval_ms
         last_checkpoint_ms = last_retention_ms = last_sweep_ms = start_ms
-        next_queues_ms = start_ms + QUEUES_CHECK_MS
+        next_queues_ms = start_ms + IDLE_QUEUES_CHECK_MS
         while True:
-            await wait_for_tick(clock, TURN_MS)
+            await wait_for_tick(clock, TICK_MS)
             now_ms, settings = clock.monotonic_ms(), self.settings
             self.expire_waiters(now_ms)
             if now_ms >= self._next_epochs_ms:
@@ -185,7 +189,7 @@ class ReplicaMaintenance:
                 await self._empty_trash(now_ms)
                 await self._keep_ballast()
             if now_ms >= next_queues_ms:
-                next_queues_ms = now_ms + QUEUES_CHECK_MS
+                next_queues_ms = now_ms + IDLE_QUEUES_CHECK_MS
                 if SYNCER.has_idle_queues:
                     await self._disk.run(SYNCER.release_unused)
             if now_ms >= last_retention_ms + settings.retention_check_interval_ms:
@@ -209,16 +213,16 @@ class ReplicaMaintenance:
             self._checkpoint_wanted.clear()
             await self.checkpoint()
             self._checkpointed.notify()
-            if self._has_new_times and self._clock.monotonic_ms() >= self._next_times_ms:
+            if self._has_new_append_times and self._clock.monotonic_ms() >= self._next_append_times_ms:
                 await self._write_append_times()
 
     async def _write_append_times(self) -> None:
-        self._has_new_times = False
+        self._has_new_append_times = False
         entries: list[bytes] = []
         async for logs in in_turns(list(self._log_manager.logs()), self._clock):
             entries += map(entry_of, logs)
-        self._next_times_ms = self._clock.monotonic_ms() + sum(map(len, entries)) // APPEND_TIMES_BYTES_PER_MS
-        with suppress(LogClusterError):  # the directory has stopped, and says so itself
+        self._next_append_times_ms = self._clock.monotonic_ms() + sum(map(len, entries)) // APPEND_TIMES_BYTES_PER_MS
+        with suppress(LogClusterError):  # the log directory has failed, and reports that itself
             await self._disk.run(partial(self._log_manager.write_append_times, entries, writer=".background"))
 
     async def sync_log_start(self, log: PartitionLog) -> None:
@@ -254,24 +258,24 @@ class ReplicaMaintenance:
         budget.end_sweep(now_ms)
 
     def expire_waiters(self, now_ms: int) -> None:
-        """Fail produce requests whose time is over."""
+        """Fail the produce requests that have timed out."""
         if self._waiting:
             self._waiting = {one: None for one in self._waiting if one.waiters.queue and one.expire_waiters(now_ms)}
 
     def _write_epochs(self) -> None:
-        """Have the leader epochs written that the checkpoint waits for; nobody else does, so a few at a time."""
+        """Schedule the epoch histories that the checkpoint waits for. Only a few per tick, because no request waits."""
         count = 1 if self._flusher.has_backlog else EPOCHS_PER_TURN
         for partition in self._unwritten_epochs[:count]:
             self._flusher.write_epochs(partition)
         del self._unwritten_epochs[:count]
 
     async def _delete_trimmed(self) -> None:
-        for key in list(islice(self._trimmed, TRIMMED_PER_TURN)):
+        for key in list(islice(self._trimmed, TRIMMED_PER_TICK)):
             del self._trimmed[key]
             partition = self._hosted.by_id.get(key)
             if partition is None or partition.log.failure is not None:
                 continue
-            with suppress(LogClusterError):  # the directory has stopped, and says so itself
+            with suppress(LogClusterError):  # the log directory has failed, and reports that itself
                 await self._delete_hidden_segments(partition.replica)
 
     async def _delete_hidden_segments(self, replica: Replica) -> None:
@@ -292,7 +296,7 @@ class ReplicaMaintenance:
             self._trash.append((AT_ONCE, log.take_trash()))
 
     async def check_disk_space(self, now_ms: int) -> None:
-        """Find out whether the disk has room, and make some when it is short."""
+        """Measure the free disk space, and free some if it is low."""
         space = self._log_manager.space
         if self._log_manager.failure is not None or (
             now_ms < self._next_space_ms and space.room is DiskSpaceLevel.PLENTY
@@ -305,39 +309,41 @@ class ReplicaMaintenance:
             return
         if now_ms >= self._next_early_retention_ms:
             self._next_early_retention_ms = now_ms + EARLY_RETENTION_MS
-            self.make_room()
+            self.free_space()
             await self.apply_retention(now_ms)
             await self._keep_ballast()
         await self._empty_trash(now_ms, at_once=True)
 
     async def _keep_ballast(self) -> None:
-        """Keep room for the next start."""
+        """Create the ballast file, which reserves disk space for the next startup."""
         log_manager = self._log_manager
         if self._has_ballast or log_manager.failure is not None:
             return
         try:
             self._has_ballast = await self._disk.run(log_manager.keep_ballast)
         except LogClusterError:
-            return  # the directory has stopped, and says so itself
+            return  # the log directory has failed, and reports that itself
 
     def check_in_sync(self, now_ms: int) -> None:
-        """Find laggards, and newcomers that could not be proposed before.
+        """Request ISR changes for lagging followers, and for followers that could not be proposed earlier.
 
-        Of thousands of partitions each call looks at some: whoever has lagged for seconds may do so a little longer.
+        Each call checks a limited number of partitions. A follower that has lagged for seconds can be removed a little
+        later.
         """
-        some, self._unchecked = self._unchecked[:PARTITIONS_PER_TURN], self._unchecked[PARTITIONS_PER_TURN:]
+        chunk = self._unchecked[:PARTITIONS_PER_TURN]
+        del self._unchecked[:PARTITIONS_PER_TURN]
         allowance_ms = self.allowance_ms()
-        for leadership in some:
+        for leadership in chunk:
             if not leadership.is_over:
-                self._check_one(leadership, now_ms, allowance_ms)
+                self._check_partition(leadership, now_ms, allowance_ms)
 
-    def _check_one(self, leadership: Leadership, now_ms: int, allowance_ms: int) -> None:
+    def _check_partition(self, leadership: Leadership, now_ms: int, allowance_ms: int) -> None:
         state = leadership.state
         if not state.remotes:
             if state.is_recovering:
                 self._isr_updates.request(leadership)
             return
-        if state.has_follower_low_on_space():  # it cannot apply retention itself
+        if state.has_follower_low_on_space():  # a follower cannot apply retention itself
             partition = self._hosted.by_id.get(leadership.replica.topic_id_partition)
             if partition is not None and partition.log.failure is None:
                 self.apply_retention_to(partition, wall_ms=self._clock.now_ms())
@@ -347,18 +353,18 @@ class ReplicaMaintenance:
             self._isr_updates.request(leadership)
 
     async def checkpoint(self) -> None:
-        """Write recovery points and high watermarks, and flush what `flush.mode=async` left."""
+        """Write the recovery points and high watermarks, and flush the dirty logs with `flush.mode=async`."""
         if self._checkpoints_due == 0 or self._log_manager.failure is not None:
             return
         self._checkpoints_due -= 1
-        self._has_new_times = True
+        self._has_new_append_times = True
         self._flusher.flush_lazily()
-        held_back: list[Partition] = []
+        unwritten_epochs: list[Partition] = []
         async for hosted in in_turns(list(self._hosted), self._clock):
-            held_back.extend(partition for partition in hosted if partition.log.is_held_back)
-        self._unwritten_epochs = held_back
-        if held_back:
-            self._checkpoints_due = max(1, self._checkpoints_due)  # the next one can promise more
+            unwritten_epochs.extend(partition for partition in hosted if partition.log.is_held_back)
+        self._unwritten_epochs = unwritten_epochs
+        if unwritten_epochs:
+            self._checkpoints_due = max(1, self._checkpoints_due)  # the next one can advance their recovery points
         await self.write_checkpoint()
 
     async def write_checkpoint(self) -> None:
@@ -372,14 +378,14 @@ class ReplicaMaintenance:
             try:
                 await self._disk.run(write.run)
             except LogClusterError:
-                return  # the directory has stopped, and says so itself
+                return  # the log directory has failed, and reports that itself
 
     async def apply_retention(self, now_ms: int) -> None:
         """Delete old segments, by the cluster time, and forget idle producers, by the monotonic `now_ms`."""
         wall_ms = self._clock.now_ms()
-        self._has_new_times = True
-        async for some in in_turns(list(self._hosted), self._clock):
-            for partition in some:
+        self._has_new_append_times = True
+        async for chunk in in_turns(list(self._hosted), self._clock):
+            for partition in chunk:
                 if partition.log.failure is None:
                     partition.producers.expire(now_ms, expiration_ms=self.settings.producer_expiration_ms)
                     self.apply_retention_to(partition, wall_ms=wall_ms)
@@ -397,7 +403,7 @@ class ReplicaMaintenance:
         # ablation retention-by-leader: not partition.replica.is_tiered
         if leadership is not None and not partition.replica.is_tiered:
             start_offset = log.log_start_offset
-            with suppress(LogClusterError):  # the directory has stopped, and says so itself
+            with suppress(LogClusterError):  # the log directory has failed, and reports that itself
                 log.apply_retention(
                     wall_ms,
                     high_watermark=partition.replica.last_stable_offset,  # an open transaction stays whole (P5)
@@ -415,23 +421,23 @@ class ReplicaMaintenance:
             self.note_trimmed(partition.topic_id_partition)
 
     def released_offset(self, partition: Partition, offset: int) -> int:
-        """The offset below which retention may delete records now, given the one below which it wants to."""
+        """Limit the offset below which retention wants to delete records to what it may delete now."""
         offset = self.unheld_offset(partition.log, offset)
         if self.release is None or not offset:
             return offset
         return self.release(partition, offset)
 
     def unheld_offset(self, log: PartitionLog, offset: int) -> int:
-        """Every automatic deletion of a log's oldest records asks here how far it may go (P11)."""
+        """Limit the offset below which a log's oldest records are deleted. All automatic deletions call this (P11)."""
         # ablation deletion-needs-controller: False
         if not self.may_delete():
             return 0
-        if self._must_make_room(log, offset):
+        if self._must_free_space(log, offset):
             return offset
         offset = self.read_offset(log.topic_id_partition, offset)
         return self.holds.limit(log.topic_id_partition, offset, self._clock.monotonic_ms())
 
-    def _must_make_room(self, log: PartitionLog, offset: int) -> bool:
+    def _must_free_space(self, log: PartitionLog, offset: int) -> bool:
         frees_disk = offset > log.log_start_offset  # unlike records that are only in the object store
         return frees_disk and self._log_manager.space.room >= DiskSpaceLevel.FULL
 
@@ -450,6 +456,6 @@ class ReplicaMaintenance:
                 try:
                     await self._disk.run(partial(self._log_manager.remove_paths, paths))
                 except Overloaded:
-                    self._trash.append((now_ms + TURN_MS, paths))
+                    self._trash.append((now_ms + TICK_MS, paths))
                 except LogClusterError:
-                    return  # the directory has stopped, and says so itself
+                    return  # the log directory has failed, and reports that itself

@@ -23,7 +23,7 @@ from logcluster.storage.first_segment import FirstSegment
 from logcluster.storage.log import PartitionLog
 
 GROUP_MAX: Final = 32
-"""Logs that a thread makes in one go; their first batches are appended in one turn of the event loop."""
+"""The number of logs that a thread creates together. Their first batches are then appended in one turn."""
 THREADS_MAX: Final = 2
 
 
@@ -40,11 +40,14 @@ class NewLogs:
 
     @property
     def is_busy(self) -> bool:
-        """Whether logs are being made: whoever needs another had better ask for it here."""
+        """Whether logs are being created. If so, callers should create further logs here too."""
         return self._busy_count > 0
 
     def make(self, log: PartitionLog) -> asyncio.Future[None]:
-        """Done when `log` has its files, or when its first append is to make them after all; not to be cancelled."""
+        """Create a log's files on a thread, and return a future that the caller must not cancel.
+
+        It also completes if the files could not be created here. The first append then creates them.
+        """
         made = self._awaited.get(log)
         if made is None:
             made = self._awaited[log] = asyncio.get_running_loop().create_future()

@@ -24,7 +24,7 @@ class PendingRoles:
 
     def __init__(self, *, broker_id: int) -> None:
         self._broker_id = broker_id
-        # A plain dict would look through all that was taken out of it for each first entry.
+        # A plain dict would scan its deleted entries each time to find the first one.
         self._by_rank: tuple[OrderedDict[TopicIdPartition, PartitionRegistration], ...] = (
             OrderedDict(),
             OrderedDict(),
@@ -35,25 +35,25 @@ class PendingRoles:
         return sum(map(len, self._by_rank))
 
     def add(self, registration: PartitionRegistration) -> None:
-        """Take it later; it replaces an older one of the same partition."""
+        """Queue a registration, replacing any older one of the same partition."""
         key = TopicIdPartition(registration.topic_id, registration.partition)
         if self.drop(key):
             probe("replication.roles.overtaken")
         self._by_rank[self._rank(registration)][key] = registration
 
     def drop(self, key: TopicIdPartition) -> bool:
-        """Nothing is due any more; returns whether something was."""
+        """Remove a partition's pending change. Return whether it had one."""
         first, second, last = self._by_rank
         return bool(first.pop(key, None) or second.pop(key, None) or last.pop(key, None))
 
     def clear(self) -> None:
-        """Nothing is due any more."""
-        for due in self._by_rank:
-            due.clear()
+        """Remove all pending changes."""
+        for queue in self._by_rank:
+            queue.clear()
 
     def next(self) -> PartitionRegistration:
-        """Take out the one that is to be taken next; there must be one."""
-        return next(due for due in self._by_rank if due).popitem(last=False)[1]
+        """Remove and return the most urgent change. There must be one."""
+        return next(queue for queue in self._by_rank if queue).popitem(last=False)[1]
 
     def _rank(self, registration: PartitionRegistration) -> int:
         if registration.leader_epoch == 0:

@@ -32,13 +32,13 @@ class PartitionHost(Protocol):
     def clock(self) -> Clock: ...
 
     def mark_dirty(self, partition: Partition) -> None:
-        """There is something to flush."""
+        """Schedule a flush of the partition."""
 
     def request_isr_change(self, leadership: Leadership) -> None:
-        """The in-sync set may have to change."""
+        """Check soon whether the ISR must change, and propose the change to the controller."""
 
     def watch_waiters(self, leadership: Leadership) -> None:
-        """There are waiters whose deadlines must be looked at."""
+        """Check the deadlines of the requests that wait for a commit, until none is left."""
 
 
 class FollowerSubscription(Protocol):
@@ -47,35 +47,35 @@ class FollowerSubscription(Protocol):
     follower_id: int
 
     def on_append(self) -> None:
-        """There is more to send."""
+        """Send the new batches."""
 
     def on_deferred_append(self) -> None:
-        """There is more to send, best together with what comes next."""
+        """Send the new batches after a short delay, so that they can share a message with the next append."""
 
     def on_high_watermark(self) -> None:
-        """The high watermark moved."""
+        """Send the new high watermark."""
 
     def expect_readers(self, *, until_ms: int) -> None:
-        """Consumers read from this follower, so it needs every high watermark without delay."""
+        """Send every high watermark without delay until `until_ms`, because consumers read from this follower."""
 
     def on_move(self) -> None:
-        """The partition's move has changed."""
+        """Update the copy after the partition's move has changed."""
 
     def on_deletion(self) -> None:
-        """The follower must confirm `LeaderState.deleted_offset`."""
+        """Ask the follower to confirm `LeaderState.deleted_offset`."""
 
     def end(self, error: LogClusterError) -> None:
-        """The subscription is over; the follower is told why."""
+        """End the subscription, and send the error to the follower."""
 
 
 class StateMachine(Protocol):
     """State that is valid only while this broker leads a partition in one leader epoch."""
 
     def on_high_watermark(self, high_watermark: int) -> None:
-        """Everything below is committed. Called while the watermark moves; must not wait."""
+        """Process the newly committed records. Called synchronously as the high watermark advances; must not block."""
 
     def end(self, error: LogClusterError) -> None:
-        """The leadership is over, and this with it; `error` is for whoever waits."""
+        """Stop, because the leadership has ended, and fail pending requests with `error`."""
 
 
 class LeaderTier(StateMachine, Protocol):
@@ -91,7 +91,7 @@ class LeaderTier(StateMachine, Protocol):
         """Whether this follower can rely on the object store for the uploaded records."""
 
     def awaits_confirmation(self, follower_id: int, broker_epoch: int) -> bool:
-        """Whether a follower that may not skip yet should ask again. True only briefly for each of its processes."""
+        """Whether a follower that may not skip yet should subscribe again. True only briefly per broker epoch."""
 
 
 class RemoteReads(Protocol):
@@ -103,7 +103,7 @@ class RemoteReads(Protocol):
         """As `reads.read_cached`, for a readable offset below the local log. None starts a load in the background."""
 
     def problems(self, replica: Replica) -> list[tuple[str, LogClusterError]]:
-        """What is known to fail for a partition that this broker leads: "damaged", "write" or "read", and why."""
+        """The known failures of a partition led here: each kind ("damaged", "write" or "read") with its error."""
 
     def wake_on_load(self, woken: asyncio.Future[None]) -> None:
         """Complete the future when the next load ends. A load may still wait for memory, so use a timeout too."""
@@ -118,35 +118,35 @@ class RemoteReads(Protocol):
 
 
 class LeaderStream(Protocol):
-    """The stream to one leader broker, as the partitions that follow there see it."""
+    """The stream to one leader broker, as its follower partitions see it."""
 
     @property
     def is_connected(self) -> bool: ...
 
     def follow(self, following: Following) -> None:
-        """Fetch for it from now on."""
+        """Start replicating a partition."""
 
     def unfollow(self, following: Following) -> None:
-        """Fetch for it no more."""
+        """Stop replicating a partition."""
 
-    def on_flushed(self, following: Following) -> None:
-        """More is on disk than the leader was told."""
+    def report_progress(self, following: Following) -> None:
+        """Report the partition's offsets to the leader in the next message."""
 
     def truncate(self, following: Following, truncation: Truncation, complete: Callable[[], None]) -> None:
-        """Fetch and report nothing for it until `truncation` has run on a thread, and `complete` on the event loop."""
+        """Unsubscribe, run `truncation` on a thread, call `complete` on the event loop, and subscribe again."""
 
 
 class DirectStream(Protocol):
     """A stream that is read and written without a task; see `rpc.lane.streams.MessageStream`."""
 
     def run_directly(self, take: Callable[[bytes | bytearray], bool], fill: Callable[[], None]) -> None:
-        """Give each message to `take`, and have `fill` write."""
+        """Pass each message to `take`, which returns False to leave it to the stream's reader. `fill` writes."""
 
     def write_soon(self) -> None:
-        """Have `fill` called."""
+        """Request a call of `fill` before the connection's next write."""
 
     def send_now(self, parts: Sequence[bytes]) -> None:
-        """Send one message; only within `fill`, once."""
+        """Send one message. Allowed once in each call of `fill`."""
 
     def fail(self, error: BaseException) -> None:
         """End the stream with `error`."""

@@ -18,7 +18,7 @@ BatchesFrom = Callable[[int], Iterator[tuple[BatchHeader, ControlRecord | None]]
 
 
 def load_producers(log: PartitionLog, producers: ProducerStates, *, now_ms: int) -> None:
-    """Rebuild the producer state of a log from its newest sound snapshot and the batch headers after it. Blocks.
+    """Rebuild the producer state of a log from its newest valid snapshot and the batch headers after it. Blocks.
 
     All producers count as seen at `now_ms`, on the monotonic clock.
 
@@ -34,7 +34,7 @@ def load_producers(log: PartitionLog, producers: ProducerStates, *, now_ms: int)
 
 
 def read_kept_producers(truncation: Truncation, *, newest_offset: int, now_ms: int) -> ProducerStates | None:
-    """As `load_producers`, for what a truncation keeps; on its thread. None if it drops nothing that is remembered.
+    """Rebuild the producer state that survives a truncation, on its thread. None if the state is unaffected.
 
     Args:
         newest_offset: see `ProducerStates.newest_offset`.
@@ -58,14 +58,14 @@ def _replay(
     *,
     now_ms: int,
 ) -> None:
-    known_offset = 0  # the snapshot speaks for everything below
+    known_offset = 0  # the snapshot covers all lower offsets
     if snapshot is not None:
         try:
             known_offset = producers.load_snapshot(snapshot[1], now_ms=now_ms)
             offset = max(offset, known_offset)
         except CorruptLog:
             probe("producer.state.snapshot_damaged")
-            producers.clear()  # derived data: the log knows everything it said
+            producers.clear()  # a snapshot is derived data, which the log can replace
     if offset >= end_offset:
         return
     probe("producer.state.replayed_from_log")

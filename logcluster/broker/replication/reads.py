@@ -132,7 +132,7 @@ async def find_by_timestamp(
 ) -> TimestampOffset | None:
     """Find the first record below `end_offset` whose timestamp is at least `timestamp_ms`. Cancellation: atomic."""
     log, now_ms = replica.log, replica.clock.now_ms()
-    local, remote = await _search_both(
+    local, remote = await _search_local_and_remote(
         replica,
         timestamp_ms,
         disk,
@@ -146,7 +146,7 @@ async def find_by_timestamp(
 
 
 async def find_recent(replica: Replica, timestamp_ms: int, disk: DiskExecutor, *, end_offset: int) -> int:
-    """The offset of the first record since a time, or `end_offset`, in a log whose timestamps ascend.
+    """Return the offset of the first record at or after a time, or `end_offset`, in a log whose timestamps ascend.
 
     The object store is not needed if an older record is on the local disk. Cancellation: atomic.
     """
@@ -164,7 +164,7 @@ async def find_recent(replica: Replica, timestamp_ms: int, disk: DiskExecutor, *
 async def find_max_timestamp(replica: Replica, disk: DiskExecutor, *, end_offset: int) -> TimestampOffset | None:
     """Find the first record with the largest timestamp below `end_offset`. Cancellation: atomic."""
     log = replica.log
-    local, remote = await _search_both(
+    local, remote = await _search_local_and_remote(
         replica,
         None,
         disk,
@@ -174,14 +174,14 @@ async def find_max_timestamp(replica: Replica, disk: DiskExecutor, *, end_offset
     return remote if remote and (local is None or remote.timestamp_ms >= local.timestamp_ms) else local
 
 
-async def _search_both(
+async def _search_local_and_remote(
     replica: Replica,
     timestamp_ms: int | None,
     disk: DiskExecutor,
     search_local: Callable[[range], TimestampOffset | None],
     end_offset: int,
 ) -> tuple[TimestampOffset | None, TimestampOffset | None]:
-    """Search the local log, and then the object store for all that is not local by then."""
+    """Search the local log, and then the object store for the records below the local log start offset."""
     log = replica.log
     while True:
         local_offset = log.log_start_offset

@@ -113,7 +113,7 @@ class ReplicaRemovals:
         self._reserve(key, stored)
 
     def replace_damaged(self, name: str, registration: PartitionRegistration) -> None:
-        """Set a quarantined log aside on which the cluster does not rely, and reserve its name.
+        """Set aside a quarantined log on which the cluster no longer relies, and reserve its name.
 
         Raises:
             StorageFailure: the disk failed; the directory has stopped.

@@ -67,7 +67,7 @@ class ReplicaSettings:
 
     @classmethod
     def from_config(cls, config: NodeConfig) -> ReplicaSettings:
-        """What a node's configuration says."""
+        """Read the settings from a node's configuration."""
         return cls(
             broker_id=config.node.id,
             cluster_id=config.cluster.id,
@@ -118,7 +118,7 @@ class ReplicaManager:
         self.turn_end = TurnEnd()
         """The node replaces it with the one that its connections use."""
         self.turns = LoopBudget()
-        """For what all streams and feeds receive. It is not the budget of requests, so neither delays the other."""
+        """The budget of all streams and feeds. It is separate from that of requests, so neither delays the other."""
         self.failure: LogClusterError | None = None
         self._broker_epoch = broker_epoch
         self._on_failure = on_failure
@@ -170,7 +170,7 @@ class ReplicaManager:
             settings.compactor,
             log_manager=log_manager,
             holds=self.holds,
-            settle=self._maintenance.settle,
+            flush_and_checkpoint=self._maintenance.flush_and_checkpoint,
             clock=clock,
             disk=disk,
         )
@@ -199,14 +199,14 @@ class ReplicaManager:
         )
 
     def reconfigure(self, settings: ReplicaSettings) -> None:
-        """Use new values of the settings that are dynamic."""
+        """Apply new values of the dynamic settings."""
         before, self.settings = self.settings, settings
         self._maintenance.settings = settings.maintenance
         self.compactor.reconfigure(settings.compactor)
         if settings.replica_lag_time_ms_max != before.replica_lag_time_ms_max:
             self._roles.set_replica_lag_time_ms_max(settings.replica_lag_time_ms_max)
 
-    # -- what streams, feeds and services ask --------------------------------------------------------------------
+    # -- for streams, feeds and services -------------------------------------------------------------------------
 
     @property
     def broker_id(self) -> int:
@@ -226,12 +226,12 @@ class ReplicaManager:
 
     @property
     def image(self) -> MetadataImage:
-        """The newest metadata; some roles that it gives may be due still."""
+        """The newest metadata. Some of its role changes may still be pending."""
         return self.hosted.image
 
     @property
     def applied_image(self) -> MetadataImage:
-        """The newest metadata whose roles are all taken."""
+        """The newest metadata whose role changes have all been applied."""
         return self._roles.applied_image
 
     @property
@@ -246,11 +246,11 @@ class ReplicaManager:
 
     @property
     def failed_replicas(self) -> Mapping[TopicIdPartition, int]:
-        """Replicas with a damaged log, each with the leader epoch to tell the controller."""
+        """The replicas with a damaged log, each with the leader epoch to report to the controller."""
         return self._damaged.reports
 
     def known_broker_epoch(self, broker_id: int) -> int | None:
-        """Epoch of the broker's registration in the metadata applied here."""
+        """A broker's epoch according to this broker's metadata."""
         registration = self.image.brokers.get(broker_id)
         return None if registration is None else registration.broker_epoch
 
@@ -271,7 +271,7 @@ class ReplicaManager:
         return self._maintenance.awaited_leaderships()
 
     def set_stall_allowance(self, allowance_ms: Callable[[], int]) -> None:
-        """Let followers lag longer after this broker's own stalls (KIP-501)."""
+        """Extend the followers' lag time after this broker's own stalls (KIP-501)."""
         self._maintenance.allowance_ms = allowance_ms
 
     def delete_only_while(self, is_informed: Callable[[], bool]) -> None:
@@ -282,12 +282,12 @@ class ReplicaManager:
         """Whether automatic deletions are allowed now; see `delete_only_while`."""
         return self._maintenance.may_delete()
 
-    def watch_low_disk_space(self, make_room: Callable[[], None]) -> None:
-        """Have `make_room` called every few seconds while the disk is short of space."""
-        self._maintenance.make_room = make_room
+    def watch_low_disk_space(self, free_space: Callable[[], None]) -> None:
+        """Call `free_space` every few seconds while the disk is low on space."""
+        self._maintenance.free_space = free_space
 
     def watch_retention(self, release: Callable[[Partition, int], int]) -> Callable[[Partition], None]:
-        """Have retention ask before it deletes records; returns what makes it look at a partition again.
+        """Let `release` limit what retention deletes. Return a function that applies retention to a partition again.
 
         Args:
             release: see `ReplicaMaintenance.release`.
@@ -329,15 +329,15 @@ class ReplicaManager:
         self._maintenance.note_activity()  # the next checkpoint stores the new start
 
     def note_refusal(self, key: TopicIdPartition) -> None:
-        """A replica refuses to follow its leader."""
+        """Report to the controller that a replica refuses to truncate."""
         self.reporter.add(key)
 
     def delete_records(self, topic: str, index: int, before_offset: int | None) -> int:
-        """Hide everything below `before_offset` (None: the high watermark); returns the new log start offset.
+        """Hide the records below `before_offset` (None: the last stable offset). Return the new log start offset.
 
         Raises:
-            NotLeaderOrFollower, UnknownTopicOrPartition: ask the leader.
-            OffsetOutOfRange: beyond the high watermark.
+            NotLeaderOrFollower, UnknownTopicOrPartition: this broker does not lead the partition.
+            OffsetOutOfRange: the offset is above the high watermark.
         """
         leadership = self.hosted.partition(topic, index).require_leader()
         leadership.replica.check_not_restoring()
@@ -348,7 +348,7 @@ class ReplicaManager:
         """Wait until the records that were deleted in a partition led here cannot be read again, from any replica.
 
         Raises:
-            Disconnected, RequestTimedOut: the deletions may or may not last.
+            Disconnected, RequestTimedOut: the outcome is unknown.
         """
         leadership = self.hosted.partition(topic, index).require_leader()
         replica = leadership.replica
@@ -366,7 +366,7 @@ class ReplicaManager:
             await self._maintenance.sync_log_start(replica.log)
 
     def open_feed(self, stream: DirectStream, *, follower_id: int, follower_broker_epoch: int) -> ReplicaFeed:
-        """The leader side of one replica stream."""
+        """Create the leader side of one replica stream."""
         return ReplicaFeed(
             stream,
             follower_id=follower_id,
@@ -380,7 +380,7 @@ class ReplicaManager:
             scope=self._scope,
         )
 
-    # -- what partitions ask (PartitionHost) ---------------------------------------------------------------------
+    # -- PartitionHost -------------------------------------------------------------------------------------------
 
     def mark_dirty(self, partition: Partition) -> None:
         self._maintenance.note_activity()
@@ -392,10 +392,10 @@ class ReplicaManager:
     def watch_waiters(self, leadership: Leadership) -> None:
         self._maintenance.watch_waiters(leadership)
 
-    # -- life ----------------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Read the producer state of every log that is there, then begin to work. Call it before the first metadata.
+        """Load the producer state of every log, and start the background tasks. Call it before `on_metadata`.
 
         Raises:
             StorageFailure: the disk failed.
@@ -411,7 +411,7 @@ class ReplicaManager:
         self._scope.spawn(self._rechecks.run(), name="rechecks")
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Take the next committed image: delete, create, lead, follow."""
+        """Apply the next committed image: delete and create replicas, and change their roles."""
         if self.log_manager.journal is not None:
             self.flusher.use_journal(self.log_manager.journal, self.log_manager.fail, self._scope, self.turn_end)
         self._maintenance.note_role_changes(len(delta.changed_partitions))
@@ -432,15 +432,15 @@ class ReplicaManager:
         is_clean = clean and self.failure is None and self.broker_epoch is not None
         partitions = self.hosted.clear()
 
-        def close_some(some: Sequence[Partition]) -> None:
+        def close_all(group: Sequence[Partition]) -> None:
             failpoint("broker.close.before_logs")
-            for partition in some:
+            for partition in group:
                 partition.replica.close(clean=is_clean)
 
-        # Side by side, because each waits for syncs.
+        # In parallel, because closing a log waits for syncs.
         parts = (partitions[number::CLOSING_THREADS_MAX] for number in range(CLOSING_THREADS_MAX))
         async with TaskScope("closing", on_fault=lambda _name, _error: None) as scope:
-            closing = [scope.spawn(self.disk.run(partial(close_some, part)), name="logs") for part in parts if part]
+            closing = [scope.spawn(self.disk.run(partial(close_all, part)), name="logs") for part in parts if part]
             for task in closing:
                 try:
                     await task
@@ -452,17 +452,17 @@ class ReplicaManager:
     # -- the log directory ---------------------------------------------------------------------------------------
 
     def on_directory_failure(self, error: StorageFailure) -> None:
-        """The log directory has stopped. Callable from any thread."""
+        """Stop all replicas, because the log directory has failed. Callable from any thread."""
         if self._call_soon_threadsafe is not None:
             self._call_soon_threadsafe(self._stop_directory, error)
 
     def on_quarantine(self, key: TopicIdPartition, error: CorruptLog) -> None:
-        """A log was found damaged. Callable from any thread."""
+        """Stop a replica whose log is damaged. Callable from any thread."""
         if self._call_soon_threadsafe is not None:
             self._call_soon_threadsafe(self._roles.on_damage, key, error)
 
     def _stop_directory(self, error: LogClusterError) -> None:
-        """Nothing is acknowledged after a failed write or sync."""
+        """End all roles, so that nothing is acknowledged after a failed write or sync."""
         if self.failure is not None:
             return
         self.failure = error
@@ -472,7 +472,7 @@ class ReplicaManager:
         self._on_failure(error)
 
     def _on_disk_space_change(self, before: DiskSpaceLevel) -> None:
-        """The disk takes more, or less, than before: leaders and the controller go by it."""
+        """Pass a new disk space level to the leaders, the compactor and the controller."""
         log_disk_space_change(self.log_manager.directory, self.log_manager.space, before)
         self._streams.on_disk_space_change()
         self.compactor.on_disk_space_change()

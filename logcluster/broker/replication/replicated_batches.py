@@ -9,13 +9,13 @@ from logcluster.storage.log import PartitionLog
 
 
 def check_replicated(data: bytes, log: PartitionLog, leader_epoch: int) -> list[BatchHeader]:
-    """The headers of whole batches that continue `log`, each with a right checksum.
+    """Verify that `data` is whole batches with valid checksums that continue `log`, and return their headers.
 
-    An empty log may begin with the batch that holds its start, although that begins below: the leader deletes records,
-    but sends batches whole (KAFKA-6975).
+    The first batch for an empty log may begin below the log's start offset, because the leader can delete a part of a
+    batch but always sends it whole (KAFKA-6975).
 
     Raises:
-        CorruptMessage: bytes are damaged or do not continue the log.
+        CorruptMessage: the batches are damaged, or do not continue the log.
     """
     expected = log.log_end_offset
     headers: list[BatchHeader] = []

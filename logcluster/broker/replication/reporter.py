@@ -43,7 +43,7 @@ class ReplicaReporter:
         self._refused: set[TopicIdPartition] = set()
 
     def add(self, key: TopicIdPartition) -> None:
-        """Report a log from now on, for as long as there is a reason."""
+        """Report a log for as long as its partition has no leader, or the replica refuses to truncate."""
         self._sent.pop(key, None)
         self._new[key] = None
         if self._is_refusing(key):

@@ -7,10 +7,10 @@ from typing import Final
 from logcluster.model.errors import LogClusterError
 
 
-class Role[Known: int | None]:
+class Role[OptionalInt: int | None]:
     """The empty role, in which a replica neither serves nor follows. `Leadership` and `Following` extend it.
 
-    Those two know their leader and its epoch, and are a `Role[int]`. Every role is a `Role[int | None]`.
+    The type parameter is that of both attributes. They are never None in those two subclasses, which are `Role[int]`.
 
     Attributes:
         leader_id: the leader according to this broker's metadata.
@@ -19,36 +19,36 @@ class Role[Known: int | None]:
 
     __slots__ = ("leader_epoch", "leader_id")
 
-    def __init__(self, leader_id: Known, leader_epoch: Known) -> None:
+    def __init__(self, leader_id: OptionalInt, leader_epoch: OptionalInt) -> None:
         self.leader_id: Final = leader_id
         self.leader_epoch: Final = leader_epoch
 
     def begin(self) -> None:
-        """The replica has this role now, and the one before has ended."""
+        """Start the role. The previous role has already ended."""
 
     def end(self, successor: Role[int | None], error: LogClusterError | None = None) -> None:
-        """The replica has another role now.
+        """End the role, because the replica has changed to `successor`.
 
         Args:
-            error: why nothing can become of what is under way; None: the other role may yet complete it.
+            error: the error for pending requests if the replica has failed. If None, they may still be committed.
         """
 
     def on_config(self) -> None:
-        """The topic's settings have changed."""
+        """Apply a change of the topic's settings."""
 
     def on_remote_log(self) -> None:
-        """The committed state of the records in the object store has changed."""
+        """Apply a change of the committed state of the records in the object store."""
 
     def on_flushed(self) -> None:
-        """More of the log is on disk."""
+        """React to an advance of the log's flushed offset."""
 
     def check(self) -> None:
-        """Check what must hold between calls.
+        """Check the invariants that hold between calls.
 
         Raises:
-            InvariantViolation: something does not.
+            InvariantViolation: one of them is violated.
         """
 
     def describe(self) -> str:
-        """For transcripts."""
+        """Describe the state in one line, for transcripts."""
         return "no role"

@@ -52,13 +52,13 @@ from logcluster.runtime.loop_budget import LoopBudget
 log = get_logger("replicas")
 
 ROLE_COST: Final = 25
-"""Of one role, in the unit of `LoopBudget`: 240 in a turn."""
+"""The `LoopBudget` cost of one role change: 240 fit into a turn."""
 HOSTING_COST: Final = 100
-"""Of one that needs a log as well: 60 in a turn."""
-LOOK_COST: Final = 10
-"""Of a look at a partition that keeps its role."""
-NO_ROOM_PAUSE_MS: Final = 1_000
-"""Before a role is tried again whose log could not be prepared."""
+"""The cost of a role change that also opens a log: 60 fit into a turn."""
+RECHECK_COST: Final = 10
+"""The cost of checking a partition that keeps its role."""
+ROLE_RETRY_MS: Final = 1_000
+"""The delay before retrying a role change whose log could not be prepared."""
 
 
 class RoleChanges:
@@ -69,7 +69,7 @@ class RoleChanges:
         on_applied: called when deferred role changes have been applied.
 
     Attributes:
-        taken: the newest metadata whose roles have all been applied.
+        applied_image: the newest metadata whose roles have all been applied.
         on_leaderless: called when a hosted partition has no leader.
     """
 
@@ -92,14 +92,14 @@ class RoleChanges:
         self._on_applied = on_applied
         self._pending = PendingRoles(broker_id=broker_id)
         self._deferred_work: dict[Hashable, Iterator[int]] = {}
-        """What can wait for the roles, by what it is about; each step gives its cost."""
+        """Work that runs after the pending role changes, by subject. Each step yields its cost."""
         self._turns = LoopBudget()
         self._waiter: asyncio.Future[None] | None = None
         self._is_behind = False
         self._hosted = hosted
         self._damaged = damaged
         self._removals = removals
-        removals.on_released = self._retake
+        removals.on_released = self._requeue
         self._changes = hosted.changes
         self._streams = streams
         self._isr_updates = isr_updates
@@ -114,7 +114,7 @@ class RoleChanges:
         self._impaired: list[int] = []
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Take the next committed image: what fits into this turn of the event loop at once, the rest in `run`."""
+        """Apply the next committed image. What does not fit into this turn of the event loop is left to `run`."""
         before, self._hosted.image = self._hosted.image, image
         self._impaired[:] = [broker_id for broker_id, broker in image.brokers.items() if broker.impairment]
         self._active_broker_epochs.clear()
@@ -134,17 +134,17 @@ class RoleChanges:
             self._hosted.note_assigned_at_startup(
                 one for one in delta.changed_partitions if self._broker_id in one.replicas
             )
-            self._deferred_work["slept through"] = self._hosted.delete_removed_topics()
+            self._deferred_work["missed deletions"] = self._hosted.delete_removed_topics()
         if self._has_stopped:
             self.applied_image = image
             return
         self._change_topics(delta)
         self._events.begin(before, image, len(delta.changed_partitions))
         for registration in delta.changed_partitions:
-            self._note_due(registration)
+            self._enqueue(registration)
         if delta.changed_broker_ids:
             self._streams.on_registrations(delta.changed_broker_ids)
-            self._deferred_work["newcomers"] = self._look_for_newcomers()
+            self._deferred_work["out-of-sync replicas"] = self._recheck_out_of_sync_replicas()
         self._apply_pending()
         if self._pending:
             probe("replication.roles.taken_later")
@@ -166,7 +166,7 @@ class RoleChanges:
         """Whether the metadata contains this process's registration, and so is newer than the broker's files."""
         return self._is_live
 
-    def _note_due(self, registration: PartitionRegistration) -> None:
+    def _enqueue(self, registration: PartitionRegistration) -> None:
         key = TopicIdPartition(registration.topic_id, registration.partition)
         # ablation missed-removal: self._broker_id in registration.replicas or key in self._hosted.by_id
         if self._broker_id in registration.replicas or self._removals.has_log(key):
@@ -175,30 +175,30 @@ class RoleChanges:
             self._pending.drop(key)
             self._damaged.forget(key)
 
-    def _retake(self, key: TopicIdPartition) -> None:
-        """The log no longer holds up the partition's role: take the newest one."""
+    def _requeue(self, key: TopicIdPartition) -> None:
+        """Queue the partition's newest registration, after its log has stopped blocking the role change."""
         registration = self._hosted.image.partition(key.topic_id, key.partition)
         if registration is not None and not self._has_stopped:
-            self._note_due(registration)
+            self._enqueue(registration)
             self._wake()
 
-    def _on_prepared(self, registration: PartitionRegistration, error: LogClusterError | None) -> None:
-        """A change that the log needed before it could take this role has ended."""
+    def _on_log_prepared(self, registration: PartitionRegistration, error: LogClusterError | None) -> None:
+        """Retry a role change after the disk work that it waited for: at once, or after a delay if that failed."""
         key = TopicIdPartition(registration.topic_id, registration.partition)
         if error is None:
-            self._retake(key)
+            self._requeue(key)
             return
-        self._events.not_taken(registration, error)
-        asyncio.get_running_loop().call_later(NO_ROOM_PAUSE_MS / 1000, self._retake, key)
+        self._events.role_failed(registration, error)
+        asyncio.get_running_loop().call_later(ROLE_RETRY_MS / 1000, self._requeue, key)
 
-    # -- a part of it per turn -----------------------------------------------------------------------------------
+    # -- applying the changes in turns ---------------------------------------------------------------------------
 
     @property
     def _has_work(self) -> bool:
         return bool(self._pending or self._deferred_work)
 
     async def run(self) -> None:
-        """Take what had to wait; until cancelled."""
+        """Apply the changes that `on_metadata` left pending, until cancelled."""
         while True:
             if self._has_work:
                 await self._turns.next()
@@ -213,7 +213,7 @@ class RoleChanges:
             self._waiter.set_result(None)
 
     def _apply_pending(self) -> None:
-        """Do what is due, as much as fits into this turn."""
+        """Apply pending role changes, and then deferred work, until this turn's budget is spent."""
         turns = self._turns
         # ablation roles-in-turns: self._pending
         while self._pending and not turns.is_full:
@@ -236,23 +236,23 @@ class RoleChanges:
 
     def _cost_of(self, registration: PartitionRegistration) -> int:
         if registration.topic_id not in self._hosted.image.topics:
-            return 1  # deleted since
+            return 1  # the topic has been deleted
         if self._broker_id not in registration.replicas:
             return DELETION_COST
         key = TopicIdPartition(registration.topic_id, registration.partition)
         return ROLE_COST if key in self._hosted.by_id else HOSTING_COST
 
     def apply_role(self, registration: PartitionRegistration) -> None:
-        """Take the role that is due; a partition that cannot does not keep the others from theirs."""
+        """Apply one role change. A failure affects only this partition."""
         try:
             self._apply_role(registration)
         except CorruptLog as error:
-            self._events.not_taken(registration, error)
+            self._events.role_failed(registration, error)
             self._damaged.note(registration)
         except (StorageFailure, DiskFull) as error:
-            self._events.not_taken(registration, error)
+            self._events.role_failed(registration, error)
         except (Overloaded, OffsetNotAvailable) as error:  # descriptors or memory have run out
-            self._on_prepared(registration, error)
+            self._on_log_prepared(registration, error)
 
     def _apply_role(self, registration: PartitionRegistration) -> None:
         topic = self._hosted.image.topics.get(registration.topic_id)
@@ -260,10 +260,10 @@ class RoleChanges:
             return  # deleted by the same batch
         key = TopicIdPartition(registration.topic_id, registration.partition)
         if (damage := self._hosted.new_damage(key)) is not None:
-            self.on_damage(key, damage)  # the call from the reader's thread may still be on its way
+            self.on_damage(key, damage)  # the notification from the reader's thread may not have arrived yet
         # ablation role-after-truncation: False
         if self._changes.is_busy(key):
-            self._changes.when_idle(key, partial(self._retake, key))
+            self._changes.when_idle(key, partial(self._requeue, key))
             return
         partition = self._hosted.by_id.get(key)
         if self._broker_id not in registration.replicas:
@@ -289,7 +289,7 @@ class RoleChanges:
             self._removals.delete(key)
             return
         if partition.log.files.lacks_name:
-            self._changes.run(key, partition.log.make_directory, partial(self._on_prepared, registration))
+            self._changes.run(key, partition.log.make_directory, partial(self._on_log_prepared, registration))
             return
         self._change_role(partition, topic, registration)
 
@@ -344,8 +344,8 @@ class RoleChanges:
         # ablation new-epoch-after-restart: False
         if is_new and partition.log.leader_epochs.latest == registration.leader_epoch:
             probe("replication.leader.refused_to_lead_twice")
-            # An earlier life of this broker, or another broker, has written in this epoch: (offset, epoch) would become
-            # ambiguous. The controller must give a new one.
+            # An earlier process of this broker, or another broker, has written in this epoch. An offset and an epoch
+            # would no longer identify one record, so the controller must assign a new epoch.
             epoch = registration.leader_epoch
             log.error("leading_twice_refused", partition=str(partition.topic_partition), leader_epoch=epoch)
             partition.stand_by(None, epoch)
@@ -366,11 +366,11 @@ class RoleChanges:
             self._events.led(leadership)
             self._hosted.on_leadership(leadership)
         else:
-            self._events.led_on(leadership, in_sync_before)
+            self._events.isr_updated(leadership, in_sync_before)
         self._isr_updates.request(leadership)
 
     def _continue_after_remote(self, partition: Partition, registration: PartitionRegistration) -> None:
-        """The object store has committed records that this log lacks, so their offsets must not be used again."""
+        """Restart the log after the committed records in the object store, so that their offsets are not reused."""
         probe("tiering.leader.restarted_after_remote")
         offset = partition.replica.remote.covered_offset
         name, end_offset = str(partition.topic_partition), partition.log.log_end_offset
@@ -382,16 +382,16 @@ class RoleChanges:
             try:
                 partition.replica.complete_truncation(truncation)
             except LogClusterError as error:
-                self._on_prepared(registration, error)
+                self._on_log_prepared(registration, error)
             else:
-                self._on_prepared(registration, None)
+                self._on_log_prepared(registration, None)
 
         self._changes.truncate(truncation, complete)
 
-    def _look_for_newcomers(self) -> Iterator[int]:
-        """A broker became active or not: replicas may join that could not, and others are waited for no longer."""
+    def _recheck_out_of_sync_replicas(self) -> Iterator[int]:
+        """Recheck each ISR and high watermark after a broker change, which affects who is eligible for the ISR."""
         for leadership in list(self._hosted.led()):
-            yield LOOK_COST
+            yield RECHECK_COST
             if leadership.state.has_out_of_sync_replicas and not leadership.is_over:
                 leadership.recheck(self._clock.monotonic_ms())
                 self._isr_updates.request(leadership)
@@ -399,22 +399,22 @@ class RoleChanges:
     # -- failures ------------------------------------------------------------------------------------------------
 
     def close(self) -> None:
-        """Take no role any more, whatever the metadata says; the logs are about to be closed."""
+        """Stop applying role changes, because the logs are about to be closed."""
         self._has_stopped = True
         self._pending.clear()
         self._deferred_work.clear()
 
     def stop(self, error: LogClusterError) -> None:
-        """The log directory has stopped: end every role, and take no other."""
+        """End all roles and apply no more, because the log directory has failed."""
         self.close()
         for partition in list(self._hosted):
             partition.fail(error)
 
     def on_damage(self, key: TopicIdPartition, error: CorruptLog) -> None:
-        """A log was found damaged: make that durable, then end the replica and tell the controller."""
-        self._hosted.mark_damaged(key, partial(self._step_aside, key, error))
+        """Durably mark a log as damaged. Then stop hosting the replica, and notify the controller."""
+        self._hosted.mark_damaged(key, partial(self._remove_damaged_replica, key, error))
 
-    def _step_aside(self, key: TopicIdPartition, error: CorruptLog) -> None:
+    def _remove_damaged_replica(self, key: TopicIdPartition, error: CorruptLog) -> None:
         partition = self._hosted.by_id.get(key)
         if partition is None or partition.log.failure is None:
             return
@@ -423,7 +423,7 @@ class RoleChanges:
             "replica_damaged", partition=str(partition.topic_partition), leader_epoch=last_epoch, error=error.message
         )
         failpoint("replication.damaged_log.before_step_aside")
-        # Others may hold what was appended here, so that this is no definite refusal (P9).
+        # Other replicas may have the records appended here, so the error must be indefinite (P9).
         partition.fail(Disconnected("the replica's log is damaged", topic=partition.topic, partition=partition.index))
         self._hosted.remove(partition)
         registration = self._hosted.image.partition(key.topic_id, key.partition)
@@ -438,7 +438,7 @@ class RoleChanges:
                 partition.leader.replica_lag_time_ms_max = lag_time_ms_max
 
     def on_log_intact(self, key: TopicIdPartition) -> None:
-        """A damaged log turned out to be sound: take the role that is due, and let the controller know."""
+        """Restore the role of a replica whose damaged log has proved intact, and notify the controller."""
         self._damaged.forget(key)
         self._pending.drop(key)
         registration = self._hosted.image.partition(key.topic_id, key.partition)

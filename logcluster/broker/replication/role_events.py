@@ -33,25 +33,25 @@ class RoleEvents:
         self._before: MetadataImage = EMPTY
         self._image: MetadataImage = EMPTY
         self._of = 1
-        self._is_under_way = False
+        self._is_in_progress = False
         self._started_ms = 0
         self._led = self._followed = self._without_leader = self._in_sync_changed = 0
 
     def begin(self, before: MetadataImage, image: MetadataImage, of: int) -> None:
-        """At most `of` roles are to change, which make `image` of `before`; what is under way becomes a part of it."""
+        """Start a batch of at most `of` role changes, from `before` to `image`, or extend the batch in progress."""
         self._image = image
-        if self._is_under_way:
+        if self._is_in_progress:
             self._of += of
             return
-        self._is_under_way = True
+        self._is_in_progress = True
         self._before, self._of = before, of
         self._led = self._followed = self._without_leader = self._in_sync_changed = 0
         self._started_ms = self._clock.monotonic_ms()
 
     def end(self) -> None:
-        """All of them have changed."""
+        """End the batch, and log its totals if it was large."""
         of = self._of
-        self._is_under_way = False
+        self._is_in_progress = False
         self._before, self._of = self._image, 1
         if of > FEW and (self._led or self._followed or self._without_leader or self._in_sync_changed):
             log.info(
@@ -65,7 +65,7 @@ class RoleEvents:
 
     @contextmanager
     def batch(self, before: MetadataImage, image: MetadataImage, of: int) -> Iterator[None]:
-        """From `begin` to `end`."""
+        """Call `begin` and `end` around a block."""
         self.begin(before, image, of)
         try:
             yield
@@ -73,7 +73,7 @@ class RoleEvents:
             self.end()
 
     def led(self, leadership: Leadership) -> None:
-        """A leadership has begun."""
+        """Log the start of a leadership."""
         self._led += 1
         leader, replica = leadership.state, leadership.replica
         if log.tells_each(self._of):
@@ -95,19 +95,24 @@ class RoleEvents:
                 leadership,
                 earlier.in_sync_replicas,
                 of=self._of,
-                why_out=lambda member: self._why_out(member, "damaged" if member in current.replicas else "moved"),
+                removal_reason=lambda member: self._removal_reason(
+                    member, "damaged" if member in current.replicas else "moved"
+                ),
             )
 
-    def led_on(self, leadership: Leadership, in_sync_before: Sequence[int]) -> None:
-        """A leadership goes on, perhaps with another in-sync set."""
+    def isr_updated(self, leadership: Leadership, in_sync_before: Sequence[int]) -> None:
+        """Log the ISR change of a continuing leadership, if there is one."""
         if leadership.state.in_sync_replicas != in_sync_before:
             self._in_sync_changed += 1
             log_in_sync_change(
-                leadership, in_sync_before, of=self._of, why_out=lambda member: self._why_out(member, "lagging")
+                leadership,
+                in_sync_before,
+                of=self._of,
+                removal_reason=lambda member: self._removal_reason(member, "lagging"),
             )
 
     def followed(self, following: Following) -> None:
-        """A leader is followed, in an epoch that is new here."""
+        """Log that a replica follows a leader in a new leader epoch."""
         self._followed += 1
         if not log.tells_each(self._of):
             return
@@ -121,7 +126,7 @@ class RoleEvents:
         )
 
     def without_leader(self, replica: Replica, leader_epoch: int) -> None:
-        """Nobody leads the partition."""
+        """Log that a partition has no leader."""
         self._without_leader += 1
         if log.tells_each(self._of):
             log.each(
@@ -131,8 +136,8 @@ class RoleEvents:
                 leader_epoch=leader_epoch,
             )
 
-    def not_taken(self, registration: PartitionRegistration, error: LogClusterError) -> None:
-        """A replica cannot take the role that the metadata gives it."""
+    def role_failed(self, registration: PartitionRegistration, error: LogClusterError) -> None:
+        """Log that a replica cannot take the role that the metadata assigns to it."""
         log.error(
             "role_not_taken",
             partition=self.name(registration.topic_id, registration.partition),
@@ -142,11 +147,11 @@ class RoleEvents:
         )
 
     def name(self, topic_id: TopicId, index: int) -> str:
-        """A partition's name, as far as the newest metadata knows it."""
+        """Return a partition's name, with the topic ID if the newest metadata lacks the topic."""
         topic = self._image.topics.get(topic_id)
         return f"{topic_id.hex() if topic is None else topic.name}-{index}"
 
-    def _why_out(self, broker_id: int, otherwise: str) -> str:
+    def _removal_reason(self, broker_id: int, otherwise: str) -> str:
         broker = self._image.brokers.get(broker_id)
         if broker is None:
             return "unregistered"
@@ -156,13 +161,13 @@ class RoleEvents:
 
 
 def log_in_sync_change(
-    leadership: Leadership, before: Sequence[int], *, of: int, why_out: Callable[[int], str]
+    leadership: Leadership, before: Sequence[int], *, of: int, removal_reason: Callable[[int], str]
 ) -> None:
-    """Tell who has left or joined the in-sync set of a partition that is led here.
+    """Log which brokers have left or joined the ISR of a partition that this broker leads.
 
     Args:
-        of: how many sets change at once.
-        why_out: why a broker is not in sync any more.
+        of: the number of ISRs that change together.
+        removal_reason: returns why a broker was removed.
     """
     if not log.tells_each(of):
         return
@@ -178,7 +183,7 @@ def log_in_sync_change(
             leader_epoch=leader.leader_epoch,
             in_sync_replicas=after,
             removed=removed,
-            reason=", ".join(dict.fromkeys(why_out(member) for member in removed)),
+            reason=", ".join(dict.fromkeys(removal_reason(member) for member in removed)),
         )
     if added:
         log.each(
@@ -193,7 +198,7 @@ def log_in_sync_change(
 
 
 def log_directory_failed(path: str, error: LogClusterError) -> None:
-    """The log directory has stopped, and this broker with it."""
+    """Log the failure of the log directory, which stops this broker."""
     is_full = error.facts.get("errno") in {errno.ENOSPC, errno.EDQUOT}
     log.error(
         "log_directory_failed",
@@ -205,7 +210,7 @@ def log_directory_failed(path: str, error: LogClusterError) -> None:
 
 
 def log_disk_space_change(path: str, space: DiskSpace, before: DiskSpaceLevel) -> None:
-    """A disk has become full, or is so no longer."""
+    """Log that a disk has become full, or has space again."""
     free_bytes, reserve_bytes = space.free_bytes, space.reserve_bytes
     if before < DiskSpaceLevel.FULL <= space.room:
         log.warning(

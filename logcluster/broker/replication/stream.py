@@ -1,14 +1,15 @@
 """The follower side of replication: one stream to one leader broker, for all partitions that this broker follows there.
 
-The follower sends its position, verifies the checksum of every batch that it receives, appends it, and reports
-progress. With `flush.mode=async` it reports its log end at once, and with `sync` the flushed offset as soon as that
-advances. All of this happens as data is read from the socket, and reports are sent together just before the connection
-writes. Only work that spans several turns of the event loop needs the stream's task: a large message, or the messages
-that arrive after the turn's budget is spent.
+The follower subscribes at its log end offset, verifies the checksum of every batch that it receives, appends it, and
+reports its progress. The leader counts that report towards the high watermark. With `flush.mode=sync`, the follower
+therefore reports only flushed offsets. With `async`, it reports its log end offset at once.
 
-When many logs get their first batch, those batches wait for their files without blocking other partitions. A divergence
-or a range error ends a subscription on the leader. The log is then truncated as `core.replication.follower` decides,
-and once that is durable, the partition subscribes again with a new handle.
+If the logs diverge, or the offset is out of range, the leader ends the subscription. The follower truncates its log as
+`core.replication.follower` decides. Once that is durable, it subscribes again with a new handle.
+
+Data is handled as it is read from the socket, and reports are sent together just before the connection writes. The
+stream's task handles only control messages, large messages, and those that arrive after the turn's budget is spent.
+When many logs get their first batch, those batches wait for their files without blocking other partitions.
 
 Invariants: a batch is appended only if it continues the log and has a valid checksum (P8). Data for an ended handle or
 an older leader epoch is dropped. The credit returned equals the data received.
@@ -65,17 +66,17 @@ from logcluster.wire.status import error_from_detail, error_from_rpc
 log = get_logger("replica_stream")
 
 CREDIT_BYTES: Final = 16 * MIB
-"""What the leader may have on the way to this broker; must exceed the largest batch."""
+"""The flow control window: the record bytes that the leader may have in flight. It must exceed the largest batch."""
 RECONNECT_MS_MAX: Final = 500
 RESUBSCRIBE_MS: Final = 50
-FULL_PAUSE_MS: Final = 1_000
-"""Before resubscribing a partition whose batches found no room or were refused twice, or that refuses to truncate."""
-REFUSAL_LOG_INTERVAL_MS: Final = 60_000
-REFUSALS_PER_INTERVAL_MAX: Final = 100
+RESUBSCRIBE_BACKOFF_MS: Final = 1_000
+"""The delay after a failure that is likely to last: a full disk, a repeated append error, or a refused truncation."""
+APPEND_FAILURE_LOG_INTERVAL_MS: Final = 60_000
+APPEND_FAILURES_LOGGED_MAX: Final = 100
 PARTITIONS_PER_TURN: Final = 100
-"""Of a message of the leader, and of subscriptions in one to it."""
+"""The limit for the updates that one turn handles, and for the subscriptions in one request."""
 NEW_LOGS_PER_MESSAGE: Final = 4
-"""Whose first batches are appended at once, which makes their files; those of others wait for `NewLogs`."""
+"""The number of logs per message whose files are created on the event loop. `NewLogs` creates the others on threads."""
 STREAM_MS_MIN: Final = 100
 """A stream that ends earlier counts as a failed attempt."""
 
@@ -92,7 +93,7 @@ class ReplicateCall(DirectStream, Protocol):
 
 
 class StreamHost(Protocol):
-    """The follower's current identity, the leader that it calls, and what creates and truncates its logs."""
+    """What a stream needs from its broker: its identity, its metadata, and the creation and truncation of logs."""
 
     @property
     def new_logs(self) -> NewLogs: ...
@@ -149,39 +150,41 @@ class ReplicaStream:
         self,
         leader_id: int,
         *,
-        identity: StreamHost,
+        host: StreamHost,
         open_channel: Callable[[int], grpc.aio.Channel | None],
         clock: Clock,
         scope: TaskScope,
     ) -> None:
         self.leader_id = leader_id
-        self._new_logs = identity.new_logs
-        self._turns = identity.turns
-        self._identity = identity
+        self._new_logs = host.new_logs
+        self._turns = host.turns
+        self._host = host
         self._open_channel = open_channel
         self._clock = clock
         self._scope = scope
         self._followed: dict[Following, _Subscription | None] = {}
-        """Everything followed; None while not subscribed."""
+        """The subscription of each followed partition, or None while it has none."""
         self._by_handle: dict[int, _Subscription] = {}
         self._next_handle = 1
         self._to_subscribe: dict[Following, None] = {}
         self._to_unsubscribe: list[int] = []
         self._to_report: dict[_Subscription, None] = {}
         self._deletions: list[pb.DeletionReport] = []
-        self._put_off: dict[_Subscription, list[PartitionUpdate]] = {}
-        """What came for logs whose files are being made."""
+        self._waiting_for_files: dict[_Subscription, list[PartitionUpdate]] = {}
+        """The updates for logs whose first segment is being created."""
         self._new_log_count = 0
-        """Logs whose files this message has made."""
-        self._credit_to_give = 0
-        self._is_room_reported = False
+        """The number of logs without files that the current message has had data for."""
+        self._credit_to_return = 0
+        self._is_disk_space_reported = False
         self._call: ReplicateCall | None = None
         self._leader_broker_epoch: int | None = None
-        self._is_taking = False
-        """A message of the leader is dealt with in several turns."""
+        self._is_handling_response = False
+        """Whether `_handle_response` is in progress. Later messages must wait for it."""
         self._waiter: asyncio.Future[None] | None = None
         self._retry_timers: dict[Following, asyncio.TimerHandle] = {}
-        self._refusals = KeyedLogRateLimit(clock, REFUSAL_LOG_INTERVAL_MS, per_interval_max=REFUSALS_PER_INTERVAL_MAX)
+        self._append_failure_log_limit = KeyedLogRateLimit(
+            clock, APPEND_FAILURE_LOG_INTERVAL_MS, per_interval_max=APPEND_FAILURES_LOGGED_MAX
+        )
 
     @property
     def partition_count(self) -> int:
@@ -194,19 +197,19 @@ class ReplicaStream:
     # -- from the roles ------------------------------------------------------------------------------------------
 
     def follow(self, following: Following) -> None:
-        """Fetch for it from now on."""
+        """Start replicating a partition."""
         self._followed[following] = None
         self._to_subscribe[following] = None
         self._wake()
 
     def unfollow(self, following: Following) -> None:
-        """Fetch for it no more."""
+        """Stop replicating a partition."""
         self._drop_subscription(following)
         self._followed.pop(following, None)
         self._to_subscribe.pop(following, None)
 
-    def on_flushed(self, following: Following) -> None:
-        """More is on disk than the leader was told."""
+    def report_progress(self, following: Following) -> None:
+        """Report the partition's offsets to the leader in the next message."""
         subscription = self._followed.get(following)
         if subscription is not None:
             if not self._to_report:
@@ -214,16 +217,16 @@ class ReplicaStream:
             self._to_report[subscription] = None
 
     def truncate(self, following: Following, truncation: Truncation, complete: Callable[[], None]) -> None:
-        """Fetch and report nothing for it until `truncation` has run on a thread, and `complete` on the event loop."""
+        """Unsubscribe, run `truncation` on a thread, call `complete` on the event loop, and subscribe again."""
         self._drop_subscription(following)
         following.refusal = None
-        self._identity.log_changes.truncate(truncation, partial(self._end_truncation, following, complete))
+        self._host.log_changes.truncate(truncation, partial(self._end_truncation, following, complete))
 
     def _end_truncation(self, following: Following, complete: Callable[[], None]) -> None:
         try:
             complete()
         except DiskFull, Overloaded:
-            self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
+            self._subscribe_later(following, delay_ms=RESUBSCRIBE_BACKOFF_MS)
         except LogClusterError as error:
             _log_failed_truncation(following, error)
         else:
@@ -231,12 +234,12 @@ class ReplicaStream:
             self._subscribe_now(following)
 
     def on_disk_space_change(self) -> None:
-        """There is room for more, or less, than the leader was told."""
-        self._is_room_reported = False
+        """Send the new disk space level to the leader."""
+        self._is_disk_space_reported = False
         self._wake()
 
     def on_leader_registration(self, broker_epoch: int | None) -> None:
-        """The leader's registration changed: a connection to an earlier process is given up."""
+        """Close the stream if the leader has a new broker epoch, because it is connected to the previous process."""
         if self._call is not None and broker_epoch != self._leader_broker_epoch:
             probe("replication.follower.leader_registered_again")
             self._call.cancel()
@@ -255,7 +258,7 @@ class ReplicaStream:
             self._followed[following] = None
 
     def _wake(self) -> None:
-        """There is something to tell the leader, or to follow at all."""
+        """Request a write on the open stream, or wake `run` to open one."""
         if self._call is not None:
             self._call.write_soon()
         waiter = self._waiter
@@ -265,7 +268,7 @@ class ReplicaStream:
     # -- the connection ------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Keep a stream to the leader while anything is followed there; until cancelled."""
+        """Keep a stream open while any partition follows this leader, until cancelled."""
         failures = 0
         try:
             while True:
@@ -283,9 +286,9 @@ class ReplicaStream:
                 timer.cancel()
 
     async def _run_once(self) -> bool:
-        """One stream from its opening to its end; returns whether the leader ever answered."""
-        identity = self._identity
-        broker_epoch = identity.broker_epoch
+        """Open a stream and handle its responses until it ends. Return whether the leader ever responded."""
+        host = self._host
+        broker_epoch = host.broker_epoch
         channel = None if broker_epoch is None else self._open_channel(self.leader_id)
         if channel is None or broker_epoch is None:
             return False
@@ -294,10 +297,10 @@ class ReplicaStream:
         call = cast(ReplicateCall, open_call())
         self._call = call
         has_answered = False
-        self._leader_broker_epoch = identity.known_broker_epoch(self.leader_id)
+        self._leader_broker_epoch = host.known_broker_epoch(self.leader_id)
         hello = pb.ReplicaHello(
-            cluster_id=identity.cluster_id,
-            broker_id=identity.broker_id,
+            cluster_id=host.cluster_id,
+            broker_id=host.broker_id,
             broker_epoch=broker_epoch,
             leader_id=self.leader_id,
             leader_broker_epoch=self._leader_broker_epoch or 0,
@@ -306,10 +309,10 @@ class ReplicaStream:
         failpoint("replication.follower.before_hello")
         try:
             await call.write(pb.ReplicateRequest(hello=hello, credit_bytes=CREDIT_BYTES))
-            call.run_directly(self._take_directly, self._fill)
+            call.run_directly(self._try_handle_inline, self._send_next_message)
             async for response in call:
                 has_answered = True
-                await self._take(response)
+                await self._handle_response(response)
         except grpc.aio.AioRpcError as error:
             log.info("replica_stream_ended", leader_id=self.leader_id, error=error_from_rpc(error).message)
         except asyncio.InvalidStateError:
@@ -323,14 +326,14 @@ class ReplicaStream:
         return has_answered
 
     def _reset(self) -> None:
-        """A new stream knows no handles; everything subscribes again."""
+        """Prepare for a new stream. Handles are valid on one stream only, so every partition subscribes again."""
         self._by_handle.clear()
         self._to_unsubscribe.clear()
         self._to_report.clear()
         self._deletions.clear()
-        self._put_off.clear()
-        self._credit_to_give = 0
-        self._is_room_reported = False
+        self._waiting_for_files.clear()
+        self._credit_to_return = 0
+        self._is_disk_space_reported = False
         for timer in self._retry_timers.values():
             timer.cancel()
         self._retry_timers.clear()
@@ -353,12 +356,12 @@ class ReplicaStream:
             or self._to_subscribe
             or self._to_unsubscribe
             or self._deletions
-            or self._credit_to_give >= CREDIT_BYTES // 4
-            or not self._is_room_reported
+            or self._credit_to_return >= CREDIT_BYTES // 4
+            or not self._is_disk_space_reported
         )
 
-    def _fill(self) -> None:
-        """Send one message of what there is to say; what is left goes in the next turn."""
+    def _send_next_message(self) -> None:
+        """Send one message, and request another write if more is pending."""
         call = self._call
         if call is None or not self._has_outgoing():
             return
@@ -370,8 +373,8 @@ class ReplicaStream:
                 replica = subscription.following.replica
                 log = replica.log
                 reports.append((subscription.handle, replica.reported_offset, log.log_end_offset, log.log_start_offset))
-        credit_bytes, self._credit_to_give = self._credit_to_give, 0
-        if self._is_room_reported and not (self._to_subscribe or self._to_unsubscribe or self._deletions):
+        credit_bytes, self._credit_to_return = self._credit_to_return, 0
+        if self._is_disk_space_reported and not (self._to_subscribe or self._to_unsubscribe or self._deletions):
             call.send_now((encode_reports(reports, credit_bytes),))
             return
         call.send_now((self._build_request(reports, credit_bytes).SerializeToString(),))
@@ -379,7 +382,7 @@ class ReplicaStream:
             call.write_soon()
 
     def _build_request(self, reports: Sequence[ProgressReport], credit_bytes: int) -> pb.ReplicateRequest:
-        """Reports and everything else."""
+        """Build a protobuf request, which can also carry subscriptions, deletions and the disk space level."""
         request = pb.ReplicateRequest(credit_bytes=credit_bytes, deletions=self._deletions)
         self._deletions = []
         for handle, reported_offset, log_end_offset, log_start_offset in reports:
@@ -389,9 +392,9 @@ class ReplicaStream:
                 log_end_offset=log_end_offset,
                 log_start_offset=log_start_offset,
             )
-        if not self._is_room_reported:
-            self._is_room_reported = True
-            request.disk_room = self._identity.disk_space_level
+        if not self._is_disk_space_reported:
+            self._is_disk_space_reported = True
+            request.disk_room = self._host.disk_space_level
         if self._to_unsubscribe:
             request.unsubscribe.extend(self._to_unsubscribe)
             self._to_unsubscribe = []
@@ -432,23 +435,23 @@ class ReplicaStream:
 
     # -- from the leader -----------------------------------------------------------------------------------------
 
-    def _take_directly(self, payload: Buffer) -> bool:
-        """Take in news of a few partitions; what else comes is for `_take`."""
-        if self._is_taking or self._turns.is_full or not has_fixed_fields(payload):
+    def _try_handle_inline(self, payload: Buffer) -> bool:
+        """Handle a small data message without a task. Return False to leave the message to `_handle_response`."""
+        if self._is_handling_response or self._turns.is_full or not has_fixed_fields(payload):
             return False
         try:
-            news = decode_data(payload)
+            updates = decode_data(payload)
         except ValueError:
-            return False  # who reads the stream ends it
-        if len(news) > PARTITIONS_PER_TURN:
+            return False  # the stream's reader fails on it, and ends the stream
+        if len(updates) > PARTITIONS_PER_TURN:
             return False
-        self._turns.spend(partitions_cost(len(news), PARTITIONS_PER_TURN))
+        self._turns.spend(partitions_cost(len(updates), PARTITIONS_PER_TURN))
         self._new_log_count = 0
-        self._on_news(news)
+        self._apply_updates(updates)
         return True
 
-    async def _take(self, response: pb.ReplicateResponse | list[PartitionUpdate]) -> None:
-        """Take in a message of any kind and size."""
+    async def _handle_response(self, response: pb.ReplicateResponse | list[PartitionUpdate]) -> None:
+        """Handle any message from the leader, over several turns if it is large."""
         if isinstance(response, pb.ReplicateResponse):
             partitions: Sequence[pb.PartitionData | PartitionUpdate] = response.partitions
             for times in response.append_times:
@@ -456,37 +459,37 @@ class ReplicaStream:
                     subscription.following.replica.log.append_times.adopt(times.start_offset, times.periods)
         else:
             partitions = response
-        self._is_taking = True
+        self._is_handling_response = True
         try:
             async for part in in_turns(partitions, self._clock, size=PARTITIONS_PER_TURN):
                 await self._turns.begin(partitions_cost(len(part), PARTITIONS_PER_TURN))
                 self._new_log_count = 0
                 for item in part:
                     if isinstance(item, tuple):
-                        self._on_news([item])
+                        self._apply_updates([item])
                     else:
-                        self._on_data(item)
+                        self._handle_partition_data(item)
         finally:
-            self._is_taking = False
+            self._is_handling_response = False
         if self._has_outgoing() and self._call is not None:
             self._call.write_soon()
 
-    def _on_data(self, data: pb.PartitionData) -> None:
+    def _handle_partition_data(self, data: pb.PartitionData) -> None:
         """Handle the end of a subscription, a deletion, or data that a leader of 0.14.0 sent with a control message."""
         subscription = self._by_handle.get(data.handle)
         if subscription is not None and (data.HasField("error") or data.HasField("diverging_epoch")):
-            self._take_put_off(subscription)
+            self._apply_deferred_updates(subscription)
             if data.handle in self._by_handle:  # those batches may have ended it already
-                self._on_end(subscription, data)
+                self._on_subscription_ended(subscription, data)
         else:
-            self._on_news(
+            self._apply_updates(
                 [(data.handle, data.batches, data.high_watermark, data.log_start_offset, data.log_end_offset)]
             )
             if subscription is not None and data.deleted_offset:
                 self._scope.spawn(self._confirm_deletion(subscription, data.deleted_offset), name="deletion")
 
     async def _confirm_deletion(self, subscription: _Subscription, deleted_offset: int) -> None:
-        """Report a deletion once it is durable. A replica that is not that far yet subscribes again."""
+        """Confirm a deletion once it is durable. A replica that cannot confirm it yet subscribes again."""
         if subscription.handle not in self._by_handle:
             return
         following, replica = subscription.following, subscription.following.replica
@@ -495,7 +498,7 @@ class ReplicaStream:
         is_deleted = replica.start_offset >= deleted_offset
         if is_deleted:
             try:
-                await self._identity.sync_log_start(replica)
+                await self._host.sync_log_start(replica)
             except LogClusterError:
                 is_deleted = False
         if subscription.handle not in self._by_handle:
@@ -504,35 +507,36 @@ class ReplicaStream:
             self._deletions.append(pb.DeletionReport(handle=subscription.handle, deleted_offset=deleted_offset))
         else:
             self._drop_subscription(following)
-            self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
+            self._subscribe_later(following, delay_ms=RESUBSCRIBE_BACKOFF_MS)
         self._wake()
 
-    def _on_news(self, all_news: Sequence[PartitionUpdate], was_put_off: bool = False) -> None:
-        clock, by_handle = self._clock, self._by_handle
-        times = stamp_ms(clock), clock.monotonic_ms()
-        for news in all_news:
-            handle, batches, high_watermark, log_start_offset, log_end_offset = news
-            subscription = by_handle.get(handle)
+    def _apply_updates(self, updates: Sequence[PartitionUpdate], *, was_deferred: bool = False) -> None:
+        """Append each update's batches, and adopt the leader's high watermark and log start offset."""
+        times = stamp_ms(self._clock), self._clock.monotonic_ms()
+        for update in updates:
+            handle, batches, high_watermark, log_start_offset, log_end_offset = update
+            subscription = self._by_handle.get(handle)
             if subscription is None:
-                self._credit_to_give += len(batches)
+                self._credit_to_return += len(batches)
                 probe("replication.follower.late_data_dropped")
                 continue
             following = subscription.following
             replica = following.replica
             log = replica.log
-            if not log.log_end_offset and not was_put_off and self._is_put_off(subscription, news):
+            if not log.log_end_offset and not was_deferred and self._defer_until_files_exist(subscription, update):
                 continue
             if batches:
-                self._credit_to_give += len(batches)
+                self._credit_to_return += len(batches)
                 try:
                     if not following.append(batches, times):
                         continue
                 except LogClusterError as error:
-                    self._on_refused(following, error)
+                    self._on_append_failed(following, error)
                     continue
                 failpoint("replication.follower.after_append")
             if replica.is_copying:
-                following.on_copied(len(batches), log_end_offset, self._identity.received_copies)
+                following.on_copied(len(batches), log_end_offset, self._host.received_copies)
+            # With `flush.mode=sync`, the report waits for `Following.on_flushed`.
             if batches and not replica.is_synced_before_report and following.report_timer is None:
                 self._to_report[subscription] = None
             following.state.leader_end_offset = log_end_offset
@@ -541,40 +545,46 @@ class ReplicaStream:
             if log_start_offset > log.log_start_offset and log.failure is None:
                 probe("replication.follower.log_start_advanced")
                 log.advance_log_start(min(log_start_offset, log.log_end_offset))
-                self._identity.note_trimmed(log.topic_id_partition)
+                self._host.note_trimmed(log.topic_id_partition)
         if self._has_outgoing() and self._call is not None:
             self._call.write_soon()
 
-    def _is_put_off(self, subscription: _Subscription, news: PartitionUpdate) -> bool:
-        """Have the files of an empty log made first, unless there are few; others go on meanwhile."""
-        earlier = self._put_off.get(subscription)
+    def _defer_until_files_exist(self, subscription: _Subscription, update: PartitionUpdate) -> bool:
+        """Queue an update for an empty log while a thread creates its files. Return whether it was queued.
+
+        The first few logs of a message are not deferred: their append creates the files.
+        """
+        earlier = self._waiting_for_files.get(subscription)
         if earlier is not None:
-            earlier.append(news)
+            earlier.append(update)
             return True
         log = subscription.following.replica.log
-        if not news[1] or log.files.is_there:
+        _, batches, _, _, _ = update
+        if not batches or log.files.is_there:
             return False
         self._new_log_count += 1
         if self._new_log_count <= NEW_LOGS_PER_MESSAGE and not self._new_logs.is_busy:
             return False
         probe("replication.follower.first_batch_put_off")
-        self._put_off[subscription] = [news]
-        self._new_logs.make(log).add_done_callback(lambda _: self._take_put_off(subscription))
+        self._waiting_for_files[subscription] = [update]
+        self._new_logs.make(log).add_done_callback(lambda _: self._apply_deferred_updates(subscription))
         return True
 
-    def _take_put_off(self, subscription: _Subscription) -> None:
-        self._on_news(self._put_off.pop(subscription, ()), was_put_off=True)
+    def _apply_deferred_updates(self, subscription: _Subscription) -> None:
+        self._apply_updates(self._waiting_for_files.pop(subscription, ()), was_deferred=True)
 
-    def _on_refused(self, following: Following, error: LogClusterError) -> None:
-        """End the subscription whose batches were not appended. It begins again unless the log has failed."""
+    def _on_append_failed(self, following: Following, error: LogClusterError) -> None:
+        """End the subscription after a failed append, and subscribe again later unless the log has failed."""
         self._drop_subscription(following)
         if isinstance(error, DiskFull):
             # The leader sent them before it learned that the disk is full.
-            self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
+            self._subscribe_later(following, delay_ms=RESUBSCRIBE_BACKOFF_MS)
             return
         probe("replication.follower.refused_batches")
         replica = following.replica
-        is_new = self._refusals.is_due((replica.topic_partition, following.leader_epoch, replica.log.log_end_offset))
+        is_new = self._append_failure_log_limit.is_due(
+            (replica.topic_partition, following.leader_epoch, replica.log.log_end_offset)
+        )
         if is_new or replica.log.failure is not None:
             log.warning(
                 "replicated_batches_refused",
@@ -584,24 +594,24 @@ class ReplicaStream:
                 error=error.message,
             )
         if replica.log.failure is None:
-            self._subscribe_later(following, delay_ms=RESUBSCRIBE_MS if is_new else FULL_PAUSE_MS)
+            self._subscribe_later(following, delay_ms=RESUBSCRIBE_MS if is_new else RESUBSCRIBE_BACKOFF_MS)
 
-    def _on_end(self, subscription: _Subscription, data: pb.PartitionData) -> None:
-        """The leader ended the subscription: cut as told, then ask again."""
+    def _on_subscription_ended(self, subscription: _Subscription, data: pb.PartitionData) -> None:
+        """Decide whether to truncate, after the leader ended a subscription with a diverging epoch or an error."""
         following = subscription.following
         self._drop_subscription(following)
         # ablation deposed-leader-stream: self._by_handle.pop(data.handle, None)
-        self._to_unsubscribe.pop()  # the leader has forgotten the handle already
-        follower, own = following.state, following.replica.log
+        self._to_unsubscribe.pop()  # the leader has already closed the handle
+        follower, local_log = following.state, following.replica.log
         decision: FollowerDecision = Resubscribe()
         failpoint("replication.follower.before_decision")
         if data.HasField("diverging_epoch"):
             point = data.diverging_epoch
             decision = follower.on_diverging_epoch(
                 EpochEnd(point.leader_epoch, point.end_offset),
-                own.leader_epochs,
-                log_start_offset=own.log_start_offset,
-                log_end_offset=own.log_end_offset,
+                local_log.leader_epochs,
+                log_start_offset=local_log.log_start_offset,
+                log_end_offset=local_log.log_end_offset,
             )
         else:
             error = error_from_detail(data.error)
@@ -609,7 +619,7 @@ class ReplicaStream:
                 decision = follower.on_out_of_range(
                     leader_log_start_offset=data.log_start_offset,
                     leader_log_end_offset=data.log_end_offset,
-                    log_end_offset=own.log_end_offset,
+                    log_end_offset=local_log.log_end_offset,
                 )
             else:
                 log.debug(
@@ -619,16 +629,16 @@ class ReplicaStream:
                     leader_epoch=following.leader_epoch,
                     error=error.message,
                 )
-        self._perform(following, decision, data)
+        self._apply_decision(following, decision, data)
 
-    def _perform(self, following: Following, decision: FollowerDecision, data: pb.PartitionData) -> None:
-        identity = self._identity
+    def _apply_decision(self, following: Following, decision: FollowerDecision, data: pb.PartitionData) -> None:
+        host = self._host
         try:
-            match decision := guard_truncation(following, decision, data, identity.image):
+            match decision := guard_truncation(following, decision, data, host.image):
                 case Truncate():
                     self._log_truncation(following, decision)
                     failpoint("replication.follower.before_truncate")
-                    if truncates_compacted_records(following, decision, data, identity.image, identity.broker_id):
+                    if truncates_compacted_records(following, decision, data, host.image, host.broker_id):
                         following.restart_at(0)
                     else:
                         following.truncate_to(decision.offset)
@@ -645,17 +655,17 @@ class ReplicaStream:
                     following.restart_at(decision.offset, data.producers)
                 case Refuse():
                     if note_refusal(following, decision):
-                        self._identity.note_refusal(following.replica.topic_id_partition)
-                    self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
+                        self._host.note_refusal(following.replica.topic_id_partition)
+                    self._subscribe_later(following, delay_ms=RESUBSCRIBE_BACKOFF_MS)
                 case Resubscribe():
                     self._subscribe_later(following)
         except Overloaded:
-            self._subscribe_later(following, delay_ms=FULL_PAUSE_MS)
+            self._subscribe_later(following, delay_ms=RESUBSCRIBE_BACKOFF_MS)
         except LogClusterError as error:
             _log_failed_truncation(following, error)
 
     def _log_truncation(self, following: Following, decision: Truncate) -> None:
-        """Tell what is cut before it is, while the log still knows its end."""
+        """Log a truncation before it starts, while the old log end offset is still known."""
         log.info(
             "log_truncated",
             partition=str(following.replica.topic_partition),
@@ -673,7 +683,7 @@ class ReplicaStream:
             )
 
     def _subscribe_later(self, following: Following, *, delay_ms: int = RESUBSCRIBE_MS) -> None:
-        """Ask again after a pause: the leader, or this broker, does not know enough yet."""
+        """Subscribe again after a delay, in which either broker's metadata or disk may recover."""
 
         def subscribe() -> None:
             self._retry_timers.pop(following, None)

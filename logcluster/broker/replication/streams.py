@@ -19,14 +19,14 @@ class LeaderStreams:
 
     def __init__(
         self,
-        identity: StreamHost,
+        host: StreamHost,
         *,
         image: Callable[[], MetadataImage],
         channels: Channels,
         clock: Clock,
         scope: TaskScope,
     ) -> None:
-        self._identity = identity
+        self._host = host
         self._image = image
         self._channels = channels
         self._clock = clock
@@ -34,12 +34,12 @@ class LeaderStreams:
         self._by_leader: dict[int, ReplicaStream] = {}
 
     def to(self, leader_id: int) -> ReplicaStream:
-        """The stream to this leader."""
+        """Return the stream to this leader, and start it on first use."""
         stream = self._by_leader.get(leader_id)
         if stream is None:
             stream = ReplicaStream(
                 leader_id,
-                identity=self._identity,
+                host=self._host,
                 open_channel=self._open_channel,
                 clock=self._clock,
                 scope=self._scope,
@@ -55,13 +55,13 @@ class LeaderStreams:
         return self._channels.channel(Endpoint(registration.host, registration.lane_port))
 
     def on_registrations(self, broker_ids: Iterable[int]) -> None:
-        """Registrations of these brokers changed: connections to earlier processes are given up."""
+        """Close the streams to those of these brokers that have a new broker epoch."""
         for broker_id in broker_ids:
             stream = self._by_leader.get(broker_id)
             if stream is not None:
-                stream.on_leader_registration(self._identity.known_broker_epoch(broker_id))
+                stream.on_leader_registration(self._host.known_broker_epoch(broker_id))
 
     def on_disk_space_change(self) -> None:
-        """The disk takes more, or less, than the leaders were told."""
+        """Send the new disk space level to all leaders."""
         for stream in self._by_leader.values():
             stream.on_disk_space_change()

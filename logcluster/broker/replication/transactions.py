@@ -35,13 +35,13 @@ class TransactionEnd(NamedTuple):
 
     producer_id: int
     producer_epoch: int
-    """Of the transaction."""
+    """The epoch of the transaction, which the marker may increase."""
     coordinator_epoch: int
     outcome: Outcome
     continues: bool = False
-    """The producer's next transaction may begin here: its coordinator will end it."""
+    """Whether the producer's next transaction may begin here without a request. Its coordinator will end it."""
     number: int | None = None
-    """Tells transactions apart if the producer keeps its epoch; None: it gets another one."""
+    """Distinguishes transactions if the producer keeps its epoch. None if the marker increases the epoch."""
 
 
 class LedTransactions:
@@ -74,10 +74,10 @@ class LedTransactions:
         return sum(producer_id < RESTORED_PRODUCER_ID_MIN for producer_id in opened)
 
     def ask(self, header: BatchHeader, *, is_announced: bool = False) -> Enrolment:
-        """The coordinator is about to be asked; `grant` the enrolment when it has said yes.
+        """Register a request to the coordinator. Call `grant` on the result if the coordinator agrees.
 
         Args:
-            is_announced: the producer may keep its epoch, and goes on counting sequences.
+            is_announced: the producer may keep its epoch, and then continues its sequence numbers.
 
         Raises:
             OutOfOrderSequenceNumber: the batch cannot be the first one of its transaction.
@@ -90,11 +90,11 @@ class LedTransactions:
         return self._enrolments.ask(producer_id, producer_epoch, first_sequence)
 
     def withdraw(self, header: BatchHeader, enrolment: Enrolment) -> None:
-        """The coordinator did not say yes."""
+        """Drop an enrolment that the coordinator did not grant."""
         self._enrolments.withdraw(header.producer_id, enrolment)
 
     def check(self, header: BatchHeader) -> None:
-        """Judge a batch that is no retry.
+        """Check a batch that is not a retry against the transaction state.
 
         Raises: as `check_transaction`.
         """
@@ -109,26 +109,26 @@ class LedTransactions:
         )
 
     def on_append(self, header: BatchHeader, base_offset: int, marker: ControlRecord | None) -> None:
-        """A batch of a transaction, or a marker, is in the log."""
+        """Update the enrolments and the producer state after a transactional batch or a marker was appended."""
         producer_id, producers = header.producer_id, self._leadership.replica.producers
         if marker is not None:
             self._enrolments.end(producer_id, header.producer_epoch, marker.number)
         else:
             enrolment = self._enrolments.get(producer_id, header.producer_epoch)
             if enrolment is not None and enrolment.number:
-                # It could begin because those before it had ended here, and this replica may have forgotten them.
+                # The grant implies that all earlier transactions have ended, which this replica may have forgotten.
                 producers.note_ended(producer_id, enrolment.number - 1)
-        # What has begun here needs no answer any more; neither does what a marker ends, whose epoch is one further.
+        # An open transaction needs no enrolment. Nor does one that a marker ends; the marker's epoch is one higher.
         self._enrolments.forget(producer_id, below_epoch=header.producer_epoch + (marker is None))
         producers.record_transactional(producer_id, base_offset, marker)
 
     # -- markers -------------------------------------------------------------------------------------------------
 
     def end(self, ends: Sequence[TransactionEnd]) -> list[LogClusterError | None]:
-        """Write markers together, with the same result as one by one. They count once the log's end is committed.
+        """Write markers together, with the same result as one by one. They take effect when they are committed.
 
         Returns:
-            For each, None or its error: see `_needs_marker`, and `Leadership.append` for DiskFull, LeaderNotAvailable
+            None or an error for each. See `_needs_marker`, and `Leadership.append` for DiskFull, LeaderNotAvailable
             and StorageFailure.
         """
         errors: list[LogClusterError | None] = [None] * len(ends)
@@ -145,7 +145,7 @@ class LedTransactions:
 
         for index, end in enumerate(ends):
             if end.producer_id in accepted or len(accepted) == MARKERS_PER_WRITE_MAX:
-                write_accepted()  # a marker is judged by what its producer has in the log
+                write_accepted()  # the check below must see the producer's earlier marker
             try:
                 if self._needs_marker(end):
                     accepted[end.producer_id] = index
@@ -158,8 +158,8 @@ class LedTransactions:
     def _needs_marker(self, end: TransactionEnd) -> bool:
         """Whether the end of a transaction must be written to this log.
 
-        It is written also where nothing of the transaction is, because something may be on its way; once only. It needs
-        next to no room, and lets readers and the cleaning of logs go on, so it is written on a full disk, too. A
+        The marker is written once, even if the log has no record of the transaction, because a batch may be in flight.
+        It is also written on a full disk, because it is small and unblocks readers, retention and compaction. A
         read-only topic gets only the markers of transactions that were open in its log when it became read-only.
 
         Raises:
@@ -190,7 +190,7 @@ class LedTransactions:
                 is_repeated = marker_epoch <= entry.producer_epoch
             # ablation marker-fence: False
             if is_repeated:
-                # This epoch was opened here by this very marker, or by a later transaction, which had to wait for it.
+                # This marker is already in the log, or a later transaction is, which had to wait for it.
                 probe("transactions.marker_repeated")
                 return False
         if replica.config.standby_source and producer_id not in replica.producers.transactions.open:

@@ -1,4 +1,8 @@
-"""Keeps a follower from discarding committed records on its leader's word (P1, ADR 66)."""
+"""Stops a follower from truncating committed records, even if its leader lacks them (P1, ADR 66).
+
+Such a leader has lost data, and the follower may have the only copy. The follower keeps its log and reports the refusal
+to the controller. Topics that allow unclean elections are exempt.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ log = get_logger("replica_stream")
 def guard_truncation(
     following: Following, decision: FollowerDecision, response: pb.PartitionData, image: MetadataImage
 ) -> FollowerDecision:
-    """Return the decision about the leader's response, or a refusal in its place."""
+    """Return `decision`, or a refusal if it would discard committed records."""
     replica = following.replica
     registration = image.partition(replica.topic_id, replica.index)
     if registration is None or replica.config.unclean_leader_election_enable:
@@ -35,9 +39,9 @@ def guard_truncation(
 def truncates_compacted_records(
     following: Following, decision: Truncate, response: pb.PartitionData, image: MetadataImage, broker_id: int
 ) -> bool:
-    """Whether a truncation gives up records in whose favor compaction may have removed earlier ones.
+    """Whether a truncation removes records whose predecessors compaction may already have deleted.
 
-    What is left would lack values and producer state that the leader has, so the log must be fetched again.
+    The remaining log would lack values and producer state that the leader has, so it must be fetched again.
 
     Raises:
         StorageFailure: the disk failed.

@@ -63,7 +63,7 @@ class FakeStream:
     def unfollow(self, following: Following) -> None:
         self.followed.remove(following)
 
-    def on_flushed(self, following: Following) -> None:
+    def report_progress(self, following: Following) -> None:
         self.flushed.append(following)
 
     def truncate(self, following: Following, truncation: Truncation, complete: Callable[[], None]) -> None:

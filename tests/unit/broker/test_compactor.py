@@ -104,7 +104,7 @@ class Host:
             CompactorSettings(bytes_per_second_max=bytes_per_second_max, internal_log_bytes_min=INTERNAL_BYTES_MIN),
             log_manager=self.manager,
             holds=DeletionHolds(),
-            settle=self._settle,
+            flush_and_checkpoint=self._settle,
             clock=self.clock,
             disk=InlineDisk(),
         )

@@ -238,13 +238,13 @@ def test_a_leader_that_goes_on_tells_what_has_changed_and_only_that(told: Told) 
     roles, leadership = RoleEvents(SystemClock()), leading(1, 2)
     before, after = metadata(in_sync=(1,)), metadata(in_sync=(1, 2))
     with roles.batch(before, after, 1):
-        roles.led_on(leadership, (1, 2))
+        roles.isr_updated(leadership, (1, 2))
         assert told.names(logging.DEBUG) == []
-        roles.led_on(leadership, (1,))
+        roles.isr_updated(leadership, (1,))
         ((name, facts),) = told.look()
     assert (name, facts["added"], facts["in_sync_replicas"]) == ("in_sync_expanded", [2], (1, 2))
     with roles.batch(after, before, 1):
-        roles.led_on(leading(1), (1, 2))
+        roles.isr_updated(leading(1), (1, 2))
     ((name, facts),) = told.look()
     assert (name, facts["removed"], facts["reason"]) == ("in_sync_shrunk", [2], "lagging")
 
