@@ -52,6 +52,7 @@ class CatalogComponent(Component):
             failure_grace_ms=context.config.queues.failure_grace_ms,
             refuses_connections=self._refuses_connections,
             change_metadata=self.change_metadata,
+            author_has_read=context.access.author_has_read,
             count_letters=lambda queue: self.count_letters(queue),  # noqa: PLW0108
         )
         self._runtime = context.components.require(CoordinatorStore).runtime(CatalogCoordinator(), CatalogRecordCodec())

@@ -33,7 +33,6 @@ class Routing(Component):
             catalog=context.components.require(CatalogComponent).catalog,
             relay=context.components.require(RelayComponent).relay,
             access=context.access,
-            route_rights=context.components.require(RelayComponent).rights,
             quotas=context.quotas,
             storage=context.storage_quotas,
             count_delayed=partial(count_pending, context.components.require(Schedules).host, peers),

@@ -1,6 +1,7 @@
 """A revoked permission or a deleted user ends what rested on it, and nothing else."""
 
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 from support.sim.backup_scene import MemoryStore
@@ -8,12 +9,16 @@ from support.sim.mqtt_sessions import PASSWORD as MQTT_PASSWORD, with_users
 from support.sim.teams import ANN, BOB, PASSWORD, ROOT, with_teams
 
 from logcluster.apps.backup import create_backup, restore_backup
+from logcluster.broker.catalog.reaper import MARKER_CHECK_INTERVAL_MS
+from logcluster.broker.relay.ports import ConsumerOptions
 from logcluster.broker.requests.access import Operation
+from logcluster.core.catalog.records import is_marker
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.reasons import MqttError
-from logcluster.model.errors import BrokerNotAvailable, PreconditionFailed, TopicAuthorizationFailed
+from logcluster.model.errors import BrokerNotAvailable, TopicAuthorizationFailed
 from logcluster.model.rights import Acl, AclOperation, ResourceType
-from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
+from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Policy
+from logcluster.node.catalog import CatalogComponent
 from logcluster.node.routing import Routing
 from logcluster.sim.workload.routing.workload import Unlisted
 
@@ -97,15 +102,17 @@ async def test_the_author_of_a_binding_is_locked_out_of_its_queues_however_the_p
 
 
 @with_teams()
-async def test_a_lock_covers_every_way_to_read_and_loses_nothing(teams):
+async def test_a_lockout_covers_every_way_to_read_and_loses_nothing(teams):
     await teams.root.admin.routing.declare_exchange(PAYROLL)
     await subscribe(teams.ann, "own")
-    await teams.root.admin.create_topic("dlq.amqp.own")
+    parking_topics = ("dlq.amqp.own", "dlq.dlq.amqp.own")
     async with teams.root.producer() as producer:
-        await producer.send("dlq.amqp.own", b"parked")
+        for topic in parking_topics:
+            await teams.root.admin.create_topic(topic)
+            await producer.send(topic, b"parked")
     async with teams.denied("amqp.payroll", READ):
         await teams.root.admin.routing.publish("payroll", "key", b"salaries")
-        for topic in ("amqp.own", "dlq.amqp.own"):
+        for topic in ("amqp.own", *parking_topics):
             with pytest.raises(TopicAuthorizationFailed, match="brings messages there"):
                 await read(teams.ann, topic)
         with pytest.raises(TopicAuthorizationFailed):
@@ -118,7 +125,7 @@ async def test_a_lock_covers_every_way_to_read_and_loses_nothing(teams):
 
 
 @with_teams()
-async def test_a_lock_follows_exchanges_and_dead_letters_including_later_bindings(teams):
+async def test_a_lockout_follows_exchanges_and_dead_letters_including_later_bindings(teams):
     routing = teams.ann.admin.routing
     await routing.declare_exchange(Exchange(name="payroll", arguments={"alternate-exchange": "rest"}))
     for name in ("rest", "copy"):
@@ -138,31 +145,157 @@ async def test_a_lock_follows_exchanges_and_dead_letters_including_later_binding
     assert await readable(teams, "own", "expired") == ["own", "expired"]
 
 
-@with_teams()
-async def test_removing_a_link_does_not_release_what_it_has_delivered(teams):
-    ann, root = teams.ann.admin.routing, teams.root.admin.routing
-    await root.declare_exchange(PAYROLL)
-    await ann.declare_exchange(Exchange(name="copy", type="fanout"))
-    first = Binding(source="payroll", destination="copy", destination_type="exchange")
-    second = Binding(source="copy", destination="own")
-    await ann.bind(first)
-    await subscribe(teams.ann, "own", "copy")
-    await subscribe(teams.bob, "bobs")
+FIRST = Binding(source="payroll", destination="copy", destination_type="exchange")
+SECOND = Binding(source="copy", destination="own")
+LINK_REMOVALS = {
+    "its binding": lambda routing: routing.unbind(FIRST),
+    "a later binding": lambda routing: routing.unbind(SECOND),
+    "the source": lambda routing: routing.delete_exchange("payroll"),
+    "a later exchange": lambda routing: routing.delete_exchange("copy"),
+}
+
+
+@pytest.mark.parametrize("removed", LINK_REMOVALS)
+def test_removing_a_link_does_not_release_what_it_has_delivered(removed, tmp_path):
+    async def script(teams):
+        routing = teams.root.admin.routing
+        await routing.declare_exchange(PAYROLL)
+        await routing.declare_exchange(Exchange(name="copy", type="fanout"))
+        await teams.ann.admin.routing.bind(FIRST)
+        await subscribe(teams.bob, "own", "copy")
+        async with teams.denied("amqp.payroll", READ):
+            await LINK_REMOVALS[removed](routing)
+            assert await readable(teams, "own") == []
+            assert await readable(teams, "own", caller=BOB) == ["own"]
+            await routing.delete_queue("own")
+            await routing.declare_queue(NamedQueue(name="own"))
+            assert await readable(teams, "own") == ["own"]
+
+    with_teams()(script)(tmp_path)
+
+
+def dead_letter_policy(exchange="dead", **more):
+    return Policy(name="p", pattern="^own$", definition={"message-ttl": 0, "dead-letter-exchange": exchange, **more})
+
+
+async def subscribe_with_dead_letters(teams, *, exchange="dead", **flags):
+    """Let `ann` bind a queue whose messages expire at once. Return her connection."""
+    routing, session = teams.root.admin.routing, await connect(teams, ANN)
+    await routing.declare_exchange(PAYROLL)
+    await routing.declare_exchange(Exchange(name="dead", type="fanout"))
+    await subscribe(teams.root, "letters", "dead")
+    await routing.set_policy(dead_letter_policy(exchange))
+    await teams.on(0, session.declare_queue("own", arguments={}, **flags))
+    await teams.on(0, session.bind(Binding(source="payroll", destination="own")))
+    return session
+
+
+async def check_lockout_outlives(teams, topic, removal):
+    """Send a dead letter to a topic while `ann` is denied. She must get it only when her permission has returned."""
     async with teams.denied("amqp.payroll", READ):
-        with pytest.raises(TopicAuthorizationFailed):
-            await ann.unbind(second)
-        for remove, entry in (
-            (ann.delete_exchange, "copy"),
-            (root.delete_exchange, "payroll"),
-            (root.unbind, first),
-            (root.unbind, second),
-        ):
-            with pytest.raises(PreconditionFailed, match=r"'ann' could then read .* in queue 'own'"):
-                await remove(entry)
-        await teams.bob.admin.routing.unbind(Binding(source="payroll", destination="bobs"))
-        async with teams.denied("amqp.own", READ):
-            await root.unbind(first)
-            assert await route(teams) == []
+        await teams.root.admin.routing.publish("payroll", "key", b"salaries")
+        assert await teams.values(topic, after_ms=2_000) == [b"salaries"]
+        await removal()
+        for wait_ms in (0, 3 * MARKER_CHECK_INTERVAL_MS):
+            await teams.world.sleep_ms(wait_ms)
+            with pytest.raises(TopicAuthorizationFailed, match=r"amqp\.payroll"):
+                await read(teams.ann, topic)
+        assert await read(teams.bob, topic) == [b"salaries"]
+    await teams.world.sleep_ms(100)
+    assert await read(teams.ann, topic) == [b"salaries"]
+
+
+async def expire(teams, _):
+    routing = teams.root.admin.routing
+    (policy,) = (await routing.definitions()).policies
+    await routing.set_policy(dead_letter_policy(policy.definition["dead-letter-exchange"], expires=1_000))
+
+
+async def cancel_last_consumer(teams, _):
+    session = await connect(teams, BOB)
+    receiver = SimpleNamespace(receive=bool, cancelled=bool)
+    _, consumer = await teams.on(0, session.consume("own", receiver, ConsumerOptions()))
+    await teams.on(0, consumer.cancel())
+
+
+def close(teams, session):
+    return teams.on(0, teams.nodes[0].node.components.require(Routing).requests.close(session))
+
+
+DELETIONS = {
+    "queue.delete": ({}, lambda teams, session: teams.on(0, session.delete_queue("own"))),
+    "if unused": ({}, lambda teams, session: teams.on(0, session.delete_queue("own", if_unused=True))),
+    "admin API": ({}, lambda teams, _: teams.root.admin.routing.delete_queue("own")),
+    "topic deletion": ({}, lambda teams, _: teams.ann.admin.delete_topic("amqp.own")),
+    "virtual host deletion": ({}, lambda teams, _: teams.root.admin.routing.delete_virtual_host("/")),
+    "expiry": ({}, expire),
+    "auto-delete": ({"is_auto_delete": True}, cancel_last_consumer),
+    "connection close": ({"is_exclusive": True}, close),
+}
+
+
+@pytest.mark.parametrize(
+    ("deletion", "topic"),
+    [
+        *((name, "amqp.letters") for name in DELETIONS if name != "virtual host deletion"),
+        *((name, "dlq.amqp.own") for name in DELETIONS if name != "connection close"),
+    ],
+)
+def test_deleting_a_queue_does_not_release_its_dead_letters(deletion, topic, tmp_path):
+    flags, delete = DELETIONS[deletion]
+
+    async def script(teams):
+        exchange = "dead" if topic == "amqp.letters" else "missing"
+        session = await subscribe_with_dead_letters(teams, exchange=exchange, **flags)
+
+        async def removal():
+            await delete(teams, session)
+            for _ in range(100):
+                if "own" not in [queue.name for queue in (await teams.root.admin.routing.definitions()).queues]:
+                    return
+                await teams.world.sleep_ms(100)
+            pytest.fail("the queue was not deleted")
+
+        await check_lockout_outlives(teams, topic, removal)
+
+    with_teams()(script)(tmp_path)
+
+
+POLICY_CHANGES = {
+    "replaced": lambda routing: routing.set_policy(dead_letter_policy("amq.fanout")),
+    "deleted": lambda routing: routing.delete_policy("p"),
+}
+
+
+@pytest.mark.parametrize("change", POLICY_CHANGES)
+def test_changing_a_policy_does_not_release_dead_letters(change, tmp_path):
+    async def script(teams):
+        await subscribe_with_dead_letters(teams)
+        await check_lockout_outlives(teams, "amqp.letters", lambda: POLICY_CHANGES[change](teams.root.admin.routing))
+
+    with_teams()(script)(tmp_path)
+
+
+def markers(teams):
+    view = teams.nodes[0].node.components.require(CatalogComponent).catalog.view
+    return sorted(entry.destination for entry in view._entries.values() if is_marker(entry))
+
+
+@with_teams()
+async def test_a_lockout_survives_a_restart_and_is_forgotten_when_it_protects_nothing(teams):
+    await subscribe_with_dead_letters(teams)
+    async with teams.denied("amqp.payroll", READ):
+        await teams.root.admin.routing.delete_queue("own")
+        assert markers(teams) == ["amqp.letters", "amqp.own"]
+        await teams.nodes[0].stop()
+        teams.nodes[0].start()
+        await teams.world.sleep_ms(10_000 + 3 * MARKER_CHECK_INTERVAL_MS)
+        assert markers(teams) == ["amqp.letters"]
+        assert await readable(teams, "letters") == []
+        assert [one.source for one in (await teams.root.admin.routing.definitions()).bindings] == ["dead"]
+    await teams.world.sleep_ms(3 * MARKER_CHECK_INTERVAL_MS)
+    async with teams.denied("amqp.payroll", READ):
+        assert await readable(teams, "letters") == ["letters"]
 
 
 @with_teams()

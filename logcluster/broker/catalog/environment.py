@@ -42,5 +42,7 @@ class CatalogEnvironment:
     """Whether a broker's address refuses connections, because its process has exited or a firewall rejects them."""
     change_metadata: Callable[[Any], Awaitable[Any]]
     """Sends an admin request to the controller on the cluster's behalf, and returns its result."""
+    author_has_read: Callable[[str, str], bool]
+    """See `Access.author_has_read`."""
     count_letters: Callable[[NamedQueue], Awaitable[int]]
     """Asks the leader of a queue how many dead letters it has not passed on yet."""

@@ -71,6 +71,8 @@ class CatalogLeader:
         self._policies = PolicyChanges(environment, self._writer, self._topics, feed)
         self._reaper = Reaper(environment, self._writer)
         self._tasks: list[asyncio.Task[None]] = []
+        self._author_has_read = environment.author_has_read
+        self._follow_rights()
 
     @property
     def problem(self) -> str | None:
@@ -83,6 +85,7 @@ class CatalogLeader:
             scope.spawn(self._writer.run(), name="catalog-writer"),
             scope.spawn(self._topics.run(), name="catalog-topics"),
             scope.spawn(self._reaper.run(), name="catalog-reaper"),
+            scope.spawn(self._reaper.remove_markers(), name="catalog-markers"),
             scope.spawn(self._policies.run(), name="catalog-policies"),
         ]
 
@@ -93,7 +96,13 @@ class CatalogLeader:
         for task in self._tasks:
             task.cancel()
 
+    def _follow_rights(self) -> None:
+        self._rights = self._metadata.image.rights
+        self._writer.state.lockouts.decide_by(self._author_has_read)
+
     def on_metadata(self, delta: MetadataDelta) -> None:
+        if self._metadata.image.rights is not self._rights:
+            self._follow_rights()
         self._reaper.on_metadata(delta)
         self._topics.on_metadata(delta)
         if delta.changed_broker_ids:

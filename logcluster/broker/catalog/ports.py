@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from logcluster.core.catalog.cloud_entries import CloudChange, CloudEntry
-from logcluster.core.catalog.read_locks import ReadLocks
+from logcluster.core.catalog.lockouts import Lockouts
 from logcluster.core.catalog.records import Entry
 from logcluster.core.catalog.view import LinkGuard
 from logcluster.model.cloud.queues import CloudQueue
@@ -33,7 +33,7 @@ class CatalogView(Protocol):
         """The same queues, as the APIs see them."""
 
     @property
-    def read_locks(self) -> ReadLocks: ...
+    def lockouts(self) -> Lockouts: ...
 
     def has_virtual_host(self, name: str) -> bool: ...
 

@@ -1,4 +1,4 @@
-"""Deletes the queues whose topic or whose owner's broker is gone."""
+"""Deletes the queues whose topic or whose owner's broker is gone, and the obsolete markers of lockouts."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Final
 from logcluster.broker.catalog.environment import CatalogEnvironment
 from logcluster.broker.catalog.writer import Writer
 from logcluster.core.catalog.absences import Absences, fenced_ids
+from logcluster.core.catalog.records import is_marker
 from logcluster.core.catalog.rules import CatalogRules
 from logcluster.core.metadata.image import MetadataDelta
 from logcluster.core.metadata.registrations import BrokerRegistration
@@ -18,10 +19,11 @@ from logcluster.runtime.wakeups import Signal
 FENCED_GRACE_MS: Final = 60_000
 """A broker that is unfenced within this time keeps its light queues. Their publishers wait for confirms meanwhile."""
 CHECK_INTERVAL_MS: Final = 1_000
+MARKER_CHECK_INTERVAL_MS: Final = 10_000
 
 
 class Reaper:
-    """Compares the queues of one leadership with the metadata. Run `run` in a task."""
+    """Compares the queues of one leadership with the metadata. Run `run` and `remove_markers` in tasks."""
 
     def __init__(self, environment: CatalogEnvironment, writer: Writer) -> None:
         self._metadata, self._clock = environment.metadata, environment.clock
@@ -67,6 +69,26 @@ class Reaper:
                     self._is_due = not await release or self._is_due
                 is_waiting = is_waiting or any(owner.broker_id in self._absences for owner in owners)
             await self._woken.until(lambda: self._is_due, CHECK_INTERVAL_MS if is_waiting else None)
+
+    async def remove_markers(self) -> None:
+        """A marker must be obsolete at two checks, because the topic of a last dead letter may still be on its way."""
+        while True:
+            await self._writer.committed.until(lambda: self._state.marker_keys)
+            obsolete: list[bytes] = []
+            async for keys in in_turns(list(self._state.marker_keys), self._clock):
+                obsolete += filter(self._is_obsolete, keys)
+            await self._clock.sleep_ms(MARKER_CHECK_INTERVAL_MS)
+            async for keys in in_turns(obsolete, self._clock):
+                for removal in [self._writer.submit(partial(self._remove_marker, key)) for key in keys]:
+                    await removal
+
+    def _is_obsolete(self, key: bytes) -> bool:
+        marker, topics = self._state.entry(key), self._metadata.image.topic_ids
+        return is_marker(marker) and self._state.lockouts.is_obsolete(marker, topics)
+
+    def _remove_marker(self, key: bytes, rules: CatalogRules) -> None:
+        if self._is_obsolete(key):
+            rules.remove_marker(key)
 
     def _note_fencing(self) -> None:
         self._absences.follow(fenced_ids(self._metadata.image.brokers), self._clock.monotonic_ms())

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from logcluster.broker.catalog.environment import ENTRY_COST
 from logcluster.broker.catalog.ports import QueueWatcher
 from logcluster.core.catalog.cloud_entries import CloudEntry
-from logcluster.core.catalog.records import NO_POSITION, Position, Record
+from logcluster.core.catalog.records import MARKER_KEY_PREFIX, NO_POSITION, Position, Record
 from logcluster.core.catalog.view import RoutingView
 from logcluster.model.routing.entries import NamedQueue
 from logcluster.runtime.loop_budget import LoopBudget
@@ -48,6 +48,9 @@ class CatalogReplica:
 
     async def apply_snapshot(self, values: Mapping[bytes, bytes], position: Position) -> None:
         """Apply only the differences, so that unchanged entries keep routing and watchers hear nothing of them."""
+        # Markers come first, so that no lockout lapses while the paths are removed.
+        markers = [Record(key, value) for key, value in values.items() if key.startswith(MARKER_KEY_PREFIX)]
+        await self.apply_changes(markers, self.position)
         removed: list[bytes] = []
         for key in list(self._values):
             await self._turns.begin(1)

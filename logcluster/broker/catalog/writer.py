@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from logcluster.broker.catalog.environment import CatalogEnvironment
 from logcluster.broker.catalog.feed import Feed
 from logcluster.broker.coordinators.journaled import Committer
-from logcluster.core.catalog.records import Record
+from logcluster.core.catalog.records import Entry, Record
 from logcluster.core.catalog.rules import CatalogRules
 from logcluster.model.errors import LogClusterError, Overloaded
 from logcluster.model.limits import COORDINATOR_QUEUE_LENGTH_MAX
@@ -82,7 +82,11 @@ class Writer:
         batch = self._rules.take_batch()
         if not batch:
             await self._clock.sleep_ms(0)
-            return
+        while batch:
+            await self._commit_batch(batch)
+            batch = self._rules.take_batch()
+
+    async def _commit_batch(self, batch: list[tuple[bytes, Entry | None]]) -> None:
         records = tuple(
             Record(key, None if entry is None else encode_entry(entry, self.state.creators.get(key, "")))
             for key, entry in batch

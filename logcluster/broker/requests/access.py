@@ -175,8 +175,8 @@ class Access:
         """See `LogTopics.record_check`. Set by the node."""
         self.on_deferred_denial: Callable[[Caller, str, str], None] = lambda *_: None
         """Called with the author, the kind of write and the resource. Set by the node."""
-        self.read_lock: Callable[[Caller, str], LogClusterError | None] = lambda *_: None
-        """Returns why a caller must not read a topic that its ACLs allow; see `ReadLocks`. Set by the node."""
+        self.lockout: Callable[[Caller, str], LogClusterError | None] = lambda *_: None
+        """Returns why a caller must not read a topic that its ACLs allow; see `Lockouts`. Set by the node."""
 
     def check(self, caller: Caller, operation: Operation, name: str = "") -> None:
         """Return if the caller may do it.
@@ -196,9 +196,9 @@ class Access:
             or (operation in _OF_MQTT and rights is not None and self._is_allowed_in_mqtt(caller, operation, name))
         ):
             self._check_acls(caller, operation, name)
-        if operation is Operation.READ_TOPIC and (lock := self.read_lock(caller, name)) is not None:
+        if operation is Operation.READ_TOPIC and (lockout := self.lockout(caller, name)) is not None:
             self.audit_refusal(caller, operation.name.lower(), name)
-            raise lock
+            raise lockout
 
     def _check_acls(self, caller: Caller, operation: Operation, name: str) -> None:
         if not self._is_known():
@@ -215,11 +215,11 @@ class Access:
         Raises:
             BrokerNotAvailable, NotReady: this node does not know yet.
         """
-        return self.is_granted(caller, operation, name) and (
-            operation is not Operation.READ_TOPIC or self.read_lock(caller, name) is None
+        return self._is_granted(caller, operation, name) and (
+            operation is not Operation.READ_TOPIC or self.lockout(caller, name) is None
         )
 
-    def is_granted(self, caller: Caller, operation: Operation, name: str) -> bool:
+    def _is_granted(self, caller: Caller, operation: Operation, name: str) -> bool:
         """As `may`, but by the ACLs alone."""
         if not self._is_known():
             self._check_without_metadata(caller, operation)
@@ -250,6 +250,10 @@ class Access:
         is_allowed = self.may(caller._replace(client_id=client_id) if client_id else caller, operation, name)
         return self._authorizer.is_open or (is_allowed and not self.is_deleted(author))
 
+    def author_has_read(self, author: str, name: str) -> bool:
+        """Whether the ACLs alone let an author read a topic. A namesake counts: it can be granted the same queues."""
+        return self._is_granted(decode_author(author).caller, Operation.READ_TOPIC, name)
+
     def is_deleted(self, author: str) -> bool:
         """Whether an author's user is gone. The ACLs for all users, or those of a namesake, may still match it."""
         if not author or not self._is_known() or self._authorizer.is_open:
@@ -266,8 +270,8 @@ class Access:
             return None
         caller = decode_author(author).caller
         self.on_deferred_denial(caller, write, name)
-        lock = self.read_lock(caller, name) if operation is Operation.READ_TOPIC else None
-        error = lock or _refusal(caller, operation, name)
+        lockout = self.lockout(caller, name) if operation is Operation.READ_TOPIC else None
+        error = lockout or _refusal(caller, operation, name)
         reason = "that user has been deleted" if self.is_deleted(author) else error.message
         return type(error)(
             f"the {write} belongs to {caller.principal!r}, and {reason}",

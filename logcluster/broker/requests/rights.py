@@ -114,8 +114,8 @@ class RightsRequests:
             return Explanation(True, None, "the cluster has no users yet, so all clients have full access")
         if is_allowed and (operation, resource_type) == (AclOperation.READ, ResourceType.TOPIC):
             reader = Caller(name, "", host, "", roles=roles)
-            if (lock := self._access.read_lock(reader, resource_name)) is not None:
-                return Explanation(False, None, lock.message, has_other_cause=True)
+            if (lockout := self._access.lockout(reader, resource_name)) is not None:
+                return Explanation(False, None, lockout.message, has_other_cause=True)
         if not is_allowed and rule is None and reads_waiting_records(question):
             reason = "the topic contains records of all topics, and no ACL allows reading topic '*'"
             return Explanation(False, None, reason, has_other_cause=True)

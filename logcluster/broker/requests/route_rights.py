@@ -6,17 +6,15 @@ from typing import Final
 
 from logcluster.broker.catalog.ports import Catalog
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.core.catalog.read_locks import AuthoredLink
-from logcluster.core.catalog.records import key_of
-from logcluster.core.catalog.validation import ALTERNATE_EXCHANGE
+from logcluster.core.catalog.links import declared_ends
+from logcluster.core.catalog.records import is_marker
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.metadata.rights_image import RightsImage
-from logcluster.model.authors import AUTHORS_SEPARATOR, decode_author, principal_of
+from logcluster.model.authors import AUTHORS_SEPARATOR, principal_of
 from logcluster.model.caller import Caller
-from logcluster.model.errors import BrokerNotAvailable, PreconditionFailed, TopicAuthorizationFailed
+from logcluster.model.errors import BrokerNotAvailable, TopicAuthorizationFailed
 from logcluster.model.names import DEAD_LETTER_TOPICS
-from logcluster.model.routing.entries import ANY_QUEUE, Binding, Exchange, NamedQueue, is_resource_name, resource_name
-from logcluster.model.routing.holding import governing_resource
+from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, is_resource_name
 
 AUTHORS_MAX: Final = 8
 _READ, _WRITE = Operation.READ_TOPIC, Operation.WRITE_TOPIC
@@ -24,17 +22,7 @@ _READ, _WRITE = Operation.READ_TOPIC, Operation.WRITE_TOPIC
 
 def permissions_of(entry: Binding | Exchange | NamedQueue) -> tuple[tuple[Operation, str], ...]:
     """Return `read` on the source and `write` on the destination, or nothing if the entry passes no messages on."""
-    arguments = entry.arguments
-    if isinstance(entry, Binding):
-        source, destination = entry.source, entry.destination
-    elif isinstance(entry, Exchange) and isinstance(name := arguments.get(ALTERNATE_EXCHANGE), str):
-        source, destination = entry.name, name or ANY_QUEUE
-    elif isinstance(entry, NamedQueue) and isinstance(name := arguments.get("x-dead-letter-exchange"), str):
-        key = arguments.get("x-dead-letter-routing-key")
-        source, destination = entry.name, name or (key if isinstance(key, str) else ANY_QUEUE)
-    else:
-        return ()
-    return (_READ, resource_name(entry.virtual_host, source)), (_WRITE, resource_name(entry.virtual_host, destination))
+    return tuple(zip((_READ, _WRITE), declared_ends(entry), strict=False))
 
 
 def _permitted_authors(access: Access, entry: Binding | Exchange | NamedQueue) -> list[str]:
@@ -57,20 +45,20 @@ def authors_with(access: Access, entry: Binding | Exchange | NamedQueue, author:
 
 
 class RouteRights:
-    """Implements `LinkGuard`, enforces read locks, and authorizes dead letters. Subscribe it to the metadata."""
+    """Implements `LinkGuard`, enforces lockouts, and authorizes dead letters. Subscribe it to the metadata."""
 
     def __init__(self, access: Access, catalog: Catalog) -> None:
         self._access = access
         self._catalog = catalog
         self._view = catalog.view
         self._rights: RightsImage | None = None
-        access.read_lock = self._read_lock
+        access.lockout = self._lockout
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
         if image.rights is not self._rights:
             self._rights = image.rights
             self._view.set_guard(self)
-            self._view.read_locks.decide_by(lambda link: not self._is_granted(link, link.source))
+            self._view.lockouts.decide_by(self._access.author_has_read)
 
     def check_dead_letters(self, queue: NamedQueue) -> str:
         """Return a principal who may still declare the queue's dead-letter exchange, or raise the denial."""
@@ -100,35 +88,18 @@ class RouteRights:
             if publisher == principal_of(author) and not self._access.is_deleted(author):
                 self._access.check_author(author, _WRITE, destination, _kind(link))
 
-    def check_removal(self, entry: Binding | Exchange) -> None:
-        """Refuse a removal that would let a user read what a queue has received since the user's revocation."""
-        stored = self._view.entry(key_of(entry))
-        if not isinstance(stored, Binding | Exchange):
-            return
-        for queue, link in self._view.read_locks.released_by(stored):
-            if self._is_granted(link, queue.topic):
-                user = principal_of(link.author)
-                raise PreconditionFailed(
-                    f"nothing was removed, because {user!r} could then read the messages "
-                    f"of {link.source!r} in queue {queue.name!r}",
-                    hint=f"first delete the queue, or remove that user's permission to read {queue.topic!r}",
-                )
-
-    def _is_granted(self, link: AuthoredLink, name: str) -> bool:
-        """A namesake counts as the author, because it can be granted the same queues."""
-        return self._access.is_granted(decode_author(link.author).caller, _READ, name)
-
-    def _read_lock(self, caller: Caller, topic: str) -> TopicAuthorizationFailed | None:
-        name = topic.removeprefix(DEAD_LETTER_TOPICS)
+    def _lockout(self, caller: Caller, topic: str) -> TopicAuthorizationFailed | None:
+        name = topic.removeprefix(DEAD_LETTER_TOPICS).removeprefix(DEAD_LETTER_TOPICS)  # see `parking_topic`
         if not is_resource_name(name) or self._access.sees_all(caller):
             return None
         if not self._catalog.is_loaded:
             raise BrokerNotAvailable("this broker has not loaded the AMQP bindings yet")
-        link = self._view.read_locks.of(caller.principal).get(governing_resource(name))
+        link = self._view.lockouts.of(caller.principal).get(topic)
         if link is None:
             return None
+        verb = "has brought" if is_marker(link.link) else "brings"
         return TopicAuthorizationFailed(
-            f"{caller.principal!r} may not read {topic!r}, because that user's {_kind(link.link)} brings messages "
+            f"{caller.principal!r} may not read {topic!r}, because that user's {_kind(link.link)} {verb} messages "
             f"there from {link.source!r}, which the user may no longer read",
             principal=caller.principal,
             hint=f"restore the permission to read {link.source!r}, or see docs/reference/permissions.md#bindings",

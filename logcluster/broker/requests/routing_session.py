@@ -18,7 +18,7 @@ from logcluster.broker.relay.ports import Confirmation, Consumer, ConsumerOption
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import AuditRecord, audited, log_change, log_failed_change
 from logcluster.broker.requests.quotas import Quotas
-from logcluster.broker.requests.route_rights import RouteRights, authors_with, permissions_of
+from logcluster.broker.requests.route_rights import authors_with, permissions_of
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.catalog.records import Authored, key_of, with_author
 from logcluster.model.authors import by_name
@@ -61,7 +61,6 @@ class RoutingEnvironment:
     catalog: Catalog
     relay: Relay
     access: Access
-    route_rights: RouteRights
     quotas: Quotas
     storage: StorageQuotas
     count_delayed: Callable[[str, bytes], Awaitable[int]]
@@ -154,8 +153,6 @@ class RoutingSession:
         await self._check_timely()
         exchange = self._catalog.view.exchange(self.virtual_host, name)
         with self._audited("delete_exchange", name, is_skipped=exchange is None):
-            if exchange is not None:
-                self._environment.route_rights.check_removal(exchange)
             await self._catalog.delete_exchange(self.virtual_host, name, if_unused=if_unused)
 
     # Queues
@@ -329,8 +326,6 @@ class RoutingSession:
         is_audited = queue is None or queue.owner is None
         version = view.version
         try:
-            if action == "unbind":
-                self._environment.route_rights.check_removal(binding)
             await change(binding, self.owner)
             if action == "bind":
                 await self._add_author(binding)

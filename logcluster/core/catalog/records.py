@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import sys
 from dataclasses import dataclass, replace
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple, TypeAlias, TypeGuard, TypeVar
 
 from logcluster.core.coordinators.machine import Coordinator, Entity
 from logcluster.model.ids import TopicId
@@ -15,6 +15,9 @@ from logcluster.model.routing.table_json import table_to_json
 
 CATALOG_KEY: Final = "catalog"
 """The name of the coordinator's only entity."""
+MARKER_VIRTUAL_HOST: Final = "lockouts".ljust(256, "_")
+"""The bindings in it are the markers of `lockouts`. The name is too long for a client to use."""
+MARKER_KEY_PREFIX: Final = b"l"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +72,8 @@ def key_of(entry: Entry) -> bytes:
         case Binding():
             names = (entry.virtual_host, entry.source, entry.destination_type, entry.destination, entry.routing_key)
             text = b"".join(map(_sized, names)) + table_to_json(entry.arguments).encode()
+            if is_marker(entry):
+                return MARKER_KEY_PREFIX + hashlib.sha256(text + entry.author.encode()).digest()[:20]
             return b"r" + hashlib.sha256(text).digest()[:20]
 
 
@@ -91,6 +96,10 @@ def removal_key(topic: str) -> bytes:
 def is_pending(queue: NamedQueue) -> bool:
     """Whether a queue still waits for its topic."""
     return queue.owner is None and queue.topic_id is None
+
+
+def is_marker(entry: Entry | None) -> TypeGuard[Binding]:
+    return isinstance(entry, Binding) and entry.virtual_host == MARKER_VIRTUAL_HOST
 
 
 def _encoded(name: str) -> bytes:

@@ -8,7 +8,7 @@ policies stores only those, and `sweep` then stores their effect in each queue a
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import islice
@@ -73,6 +73,8 @@ class CatalogRules:
         self.state = state
         self.sequence = sequence
         self._batch: list[tuple[bytes, Entry | None]] = []
+        self._markers: deque[tuple[bytes, Entry | None]] = deque()
+        """They are stored before the batch, which could not hold them all."""
         self._batch_size_bytes = 0
         self._batch_steps = 0
         self._removed_parents: Keys = {}
@@ -82,7 +84,7 @@ class CatalogRules:
     @property
     def is_batch_full(self) -> bool:
         return (
-            len(self._batch) >= BATCH_RECORDS_MAX
+            len(self._batch) + len(self._markers) >= BATCH_RECORDS_MAX
             or self._batch_size_bytes >= BATCH_SIZE_BYTES_MAX
             or self._batch_steps >= HOST_STEPS_MAX
         )
@@ -92,7 +94,13 @@ class CatalogRules:
         return bool(self._removed_parents or self._unmatched)
 
     def take_batch(self) -> list[tuple[bytes, Entry | None]]:
-        """Return the changes since the last call, which must be stored atomically. None stands for a removal."""
+        """Return the next changes, which must be stored atomically. None stands for a removal.
+
+        Repeat this until it returns nothing, before any other call.
+        """
+        self.state.lockouts.end_batch()
+        if self._markers:
+            return [self._markers.popleft() for _ in range(min(len(self._markers), BATCH_RECORDS_MAX))]
         batch, self._batch, self._batch_size_bytes = self._batch, [], 0
         self._batch_steps = 0
         return batch
@@ -217,6 +225,9 @@ class CatalogRules:
         """Delete as many of a connection's queues as fit into the batch. Return whether that was all of them."""
         self._remove_some(self.state.owned.get(owner, {}))
         return owner not in self.state.owned
+
+    def remove_marker(self, key: bytes) -> None:
+        self._erase(key)
 
     # -- policies ------------------------------------------------------------------------------------------------
 
@@ -379,8 +390,17 @@ class CatalogRules:
 
     def _put(self, entry: Entry, user: str = "") -> None:
         key = key_of(entry)
+        self._keep_lockouts(key, entry)
         self.state.put(key, entry, user)
         self._note(key, entry)
+
+    def _keep_lockouts(self, key: bytes, replacement: Entry | None) -> None:
+        """Markers ignore the limits of the catalog, because a removal must always be possible."""
+        for marker in self.state.lockouts.markers_for(self.state.entries.get(key), replacement):
+            if (marker_key := key_of(marker)) not in self.state.entries:
+                self.state.put(marker_key, marker)
+                self._markers.append((marker_key, marker))
+                self.sequence += 1
 
     def _erase(self, key: bytes) -> Entry:
         self._note(key, None)
@@ -400,6 +420,7 @@ class CatalogRules:
     def _remove(self, key: bytes) -> None:
         if key not in self.state.entries:
             return
+        self._keep_lockouts(key, None)
         entry = self._erase(key)
         self._remove_partner(entry)
         if self.state.dependents(key):

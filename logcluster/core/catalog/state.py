@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from typing import TypeAlias
 
 from logcluster.core.catalog.cloud_entries import CLOUD_VIRTUAL_HOST, CloudEntry
+from logcluster.core.catalog.lockouts import Lockouts
 from logcluster.core.catalog.policies import PolicySet, has_former_exchange
 from logcluster.core.catalog.records import (
+    MARKER_VIRTUAL_HOST,
     Entry,
     TopicRemoval,
     VirtualHost,
     exchange_key,
+    is_marker,
     is_pending,
     key_of,
     queue_key,
@@ -52,6 +56,7 @@ class CatalogState:
         draining: those that still have the dead-letter exchange of a former policy.
         removals: the topics to delete.
         unchecked: the topics of the queues whose settings may differ from their entries. The state only adds.
+        lockouts: what the authors of revoked links must not read.
     """
 
     def __init__(self) -> None:
@@ -71,6 +76,18 @@ class CatalogState:
         self.draining: dict[str, NamedQueue] = {}
         self.removals: dict[str, TopicRemoval] = {}
         self.unchecked: dict[str, None] = {}
+        self.lockouts = Lockouts(self)
+
+    @property
+    def marker_keys(self) -> Keys:
+        return self.members.get(key_of(VirtualHost(MARKER_VIRTUAL_HOST)), {})
+
+    def entry(self, key: bytes) -> Entry | None:
+        return self.entries.get(key)
+
+    def bindings_from(self, exchange: Exchange) -> Iterator[Binding]:
+        entries = map(self.entries.get, self.outgoing.get(key_of(exchange), ()))
+        return (entry for entry in entries if isinstance(entry, Binding))
 
     def exchange(self, virtual_host: str, name: str) -> Exchange | None:
         entry = self.entries.get(exchange_key(virtual_host, name))
@@ -118,6 +135,7 @@ class CatalogState:
         if creator:
             self.creators[key] = sys.intern(creator)
         self._count(entry, creator, 1)
+        self.lockouts.add(key, entry)
         if isinstance(entry, Exchange | NamedQueue | Binding | Policy):
             self.members.setdefault(key_of(VirtualHost(entry.virtual_host)), {})[key] = None
         match entry:
@@ -149,6 +167,7 @@ class CatalogState:
     def _take(self, key: bytes) -> Entry:
         entry = self.entries.pop(key)
         self._count(entry, self.creators.pop(key, ""), -1)
+        self.lockouts.remove(key, entry)
         if isinstance(entry, Exchange | NamedQueue | Binding | Policy):
             _discard(self.members, key_of(VirtualHost(entry.virtual_host)), key)
         match entry:
@@ -176,6 +195,8 @@ class CatalogState:
     def missing_parents(self, entry: Entry) -> list[bytes]:
         """Return the keys that an entry refers to, but that do not exist."""
         if not isinstance(entry, Exchange | NamedQueue | Binding | Policy) or isinstance(entry, CloudEntry):
+            return []
+        if is_marker(entry):
             return []
         host = entry.virtual_host
         parents = [key_of(VirtualHost(host))]

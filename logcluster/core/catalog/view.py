@@ -8,8 +8,9 @@ from typing import Final, Protocol, TypeAlias
 
 from logcluster.core.amqp.delays import asks_for_delay
 from logcluster.core.catalog.cloud_entries import CloudEntry
+from logcluster.core.catalog.links import destination_of
+from logcluster.core.catalog.lockouts import Lockouts
 from logcluster.core.catalog.matchers import MATCHERS, Bindings, HashMatcher, Matcher, hashed_text
-from logcluster.core.catalog.read_locks import ReadLocks
 from logcluster.core.catalog.records import Entry, VirtualHost, is_pending
 from logcluster.core.catalog.validation import PREDECLARED, describe, matching_type, predeclared
 from logcluster.model.cloud.queues import CloudQueue
@@ -17,7 +18,6 @@ from logcluster.model.errors import BrokerNotAvailable
 from logcluster.model.ids import TopicId
 from logcluster.model.routing.entries import (
     CONSISTENT_HASH,
-    DEFAULT_EXCHANGE,
     DEFAULT_VIRTUAL_HOST,
     DELAYED_MESSAGE,
     Binding,
@@ -57,14 +57,14 @@ class RoutingView:
         version: changes whenever an entry other than a cloud queue does.
         cloud_entries: the cloud queues by name. They are kept apart, so that no AMQP name can reach them.
         cloud_queues: the same queues, as the APIs see them.
-        read_locks: what the authors of revoked links must not read.
+        lockouts: what the authors of revoked links must not read.
     """
 
     def __init__(self) -> None:
         self.version = 0
         self.cloud_entries: dict[str, CloudEntry] = {}
         self.cloud_queues: dict[str, CloudQueue] = {}
-        self.read_locks = ReadLocks(self)
+        self.lockouts = Lockouts(self)
         self._entries: dict[bytes, Entry] = {}
         self._hosts: dict[str, None] = {}
         self._exchanges: dict[Name, Exchange] = {}
@@ -108,7 +108,7 @@ class RoutingView:
 
     def has_both_ends(self, binding: Binding) -> bool:
         """Whether the source and the destination of a binding in the view exist."""
-        return (binding.virtual_host, binding.source) in self._matchers and self.destination_of(binding) is not None
+        return (binding.virtual_host, binding.source) in self._matchers and destination_of(self, binding) is not None
 
     def definitions(self, virtual_host: str | None = None) -> Definitions:
         """Return all entries, including light queues, of one virtual host or of all."""
@@ -229,7 +229,7 @@ class RoutingView:
         for binding in () if matcher is None else matcher.match(keys, headers):
             if binding.author:
                 self._authorize(binding, publisher, denied)
-            if (destination := self.destination_of(binding)) is not None:
+            if (destination := destination_of(self, binding)) is not None:
                 found.append(destination)
                 if type(matcher) is HashMatcher:
                     break
@@ -243,20 +243,6 @@ class RoutingView:
             self._guard.check_publisher(link, publisher)
         else:
             self._allowed_links.add(id(link))
-
-    def destination_of(self, entry: Binding | Exchange | NamedQueue) -> NamedQueue | Exchange | None:
-        """Return a binding's destination, an exchange's alternate, or the target of a queue's dead letters."""
-        host = entry.virtual_host
-        if isinstance(entry, Binding):
-            if entry.destination_type == "queue":
-                return self._queues.get((host, entry.destination))
-            return self.exchange(host, entry.destination)
-        if isinstance(entry, Exchange):
-            return self.exchange(host, entry.alternate) if entry.alternate else None
-        name = entry.options.dead_letter_exchange
-        if name == DEFAULT_EXCHANGE:
-            return self._queues.get((host, entry.options.dead_letter_routing_key or ""))
-        return None if name is None else self.exchange(host, name)
 
     def bindings_from(self, exchange: Exchange) -> Iterable[Binding]:
         return self._bindings.get((exchange.virtual_host, exchange.name), {}).values()
@@ -296,7 +282,7 @@ class RoutingView:
             case _:
                 return False
         self._entries[key] = entry
-        self.read_locks.add(key, entry)
+        self.lockouts.add(key, entry)
         self.version += 1
         self._forget_routes()
         return True
@@ -331,7 +317,7 @@ class RoutingView:
                     self._matchers.pop(source, None)
                 elif source in self._matchers:
                     self._matchers[source].remove(key, entry)
-        self.read_locks.remove(key, entry)
+        self.lockouts.remove(key, entry)
         self.version += 1
         self._forget_routes()
         return entry
