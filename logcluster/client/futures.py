@@ -19,6 +19,7 @@ from logcluster.client.records import RecordAck, RecordsLost
 from logcluster.client.sending.batch import Batch, error_of
 from logcluster.client.sending.receivers import Receiver
 from logcluster.model.errors import LogClusterError
+from logcluster.model.text import count_text
 
 _new_tuple: Final = tuple.__new__
 
@@ -297,11 +298,11 @@ def lost_records(losses: Iterable[tuple[Batch, int]]) -> RecordsLost | None:
     for (topic, partition, error_type, message), (error, count) in groups.items():
         place = f"{topic}-{partition}" if partition >= 0 else topic
         certainty = "not written" if error.definite else "possibly not written"
-        text = f"{place}: {count} record{'s' if count != 1 else ''} {certainty}: {message}"
+        text = f"{place}: {count_text(count, 'record')} {certainty}: {message}"
         errors.append(error_of(error_type, text, error, topic=topic, partition=partition, record_count=count))
     total = sum(count for _, count in groups.values())
     if len(errors) == 1:
         verb = "may not have been" if not error.definite else "was not" if total == 1 else "were not"
-        return RecordsLost(f"{total} record{'s' if total != 1 else ''} {verb} written to {place}: {message}", errors)
+        return RecordsLost(f"{count_text(total, 'record')} {verb} written to {place}: {message}", errors)
     details = "; ".join(error.message for error in errors[:10])
-    return RecordsLost(f"{total} records were not acknowledged: {details}", errors)
+    return RecordsLost(f"{total:,} records were not acknowledged: {details}", errors)

@@ -55,6 +55,7 @@ from logcluster.model.errors import (
     ShuttingDown,
     UnknownServerError,
 )
+from logcluster.model.text import count_text
 from logcluster.record.expiry import expiry_header
 from logcluster.record.priority import priority_header
 from logcluster.record.values import Values
@@ -777,7 +778,7 @@ class Producer(Generic[Value, Key]):
         lost = lost_records((batch, batch.lost_count) for batch in accumulator.failed)
         count = sum(batch.record_count for batch in accumulator.unresolved)
         count += self._unrouted.record_count + sum(one.record_count for one in self._side_senders.values())
-        waiting = [f"{count} record{'s' * (count != 1)} not acknowledged, and possibly not written"] if count else []
+        waiting = [f"{count_text(count, 'record')} not acknowledged, and possibly not written"] if count else []
         return waiting if lost is None else [lost.message, *waiting]
 
     def _on_fault(self, task_name: str, error: BaseException) -> None:

@@ -9,6 +9,7 @@ import pytest
 from support.client.queue_outcomes import HOSTILE
 from support.cluster.group_scene import Scene, play
 
+from logcluster.cli.client_advice import command_hint
 from logcluster.model.errors import RequestTimedOut, ShuttingDown
 
 SESSION_MS = 2_000
@@ -131,12 +132,13 @@ def test_who_is_longer_with_a_record_than_the_limit_leaves_the_group_and_is_told
                     await other.clock.sleep_ms(100)
             left_ms = scene.world.now_ms
 
-        with pytest.raises(RequestTimedOut, match="within 5000 ms"):
+        with pytest.raises(RequestTimedOut, match="within 5000 ms") as caught:
             async with scene.consumer(processing_timeout_ms=5_000) as consumer:
                 async for _ in consumer:
                     begun_ms = scene.world.now_ms
                     scene.world.process("watcher").spawn(watch(), name="watch")
                     await (scene.process.block(20_000) if is_blocked else scene.sleep(20_000))
+        assert "read faster" in command_hint(caught.value)
         assert 5_000 <= left_ms - begun_ms < 10_000, "others had its partitions long before it came back"
         assert await scene.committed_sum() == 0
 
