@@ -286,6 +286,23 @@ def test_a_transaction_that_spans_the_change_keeps_the_order():
     backups.play(script)
 
 
+@pytest.mark.parametrize("keys", [KEYS, [key for key in KEYS if key_hash(key) % 3 == 2]], ids=["some", "all"])
+def test_a_commit_that_waits_for_records_moves_their_keys(keys):
+    async def script(world, client):
+        await client.admin.create_topic("t", partitions=2)
+        async with client.producer(transactional_id="x") as producer:
+            async with producer.transaction() as transaction:
+                await send(transaction, b"open")
+            await grow_elsewhere(world, 3)
+            async with asyncio.timeout(5), producer.transaction() as transaction:
+                futures = [transaction.send_nowait("t", b"pay", key) for key in keys]
+        assert [(await future).partition for future in futures] == [key_hash(key) % 3 for key in keys]
+        async with client.consumer("t", start="earliest", until="end") as consumer:
+            assert sorted([record.key async for record in consumer if record.value == b"pay"]) == sorted(keys)
+
+    backups.play(script)
+
+
 def test_a_named_partition_is_kept():
     async def script(world, client):
         await client.admin.create_topic("t", partitions=1)

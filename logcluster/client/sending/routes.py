@@ -182,10 +182,21 @@ class Routes(dict[str, Route]):
         self._accumulator = accumulator
         self._metadata = context.metadata
         self._generator = context.generator
+        self._sealed: dict[str, Route] = {}
         forks.register(self)
 
     def on_forked(self) -> None:
         self.clear()
+
+    def seal(self) -> None:
+        """Hide the routes from new records. They still follow the metadata, because buffered records depend on it."""
+        self._sealed.update(self)
+        super().clear()
+
+    def clear(self) -> None:
+        """Forget all routes, sealed or not."""
+        self._sealed.clear()
+        super().clear()
 
     def find(self, topic: str) -> Route | None:
         """The route to a topic, as far as the client knows its partitions."""
@@ -219,11 +230,11 @@ class Routes(dict[str, Route]):
         Another topic of the same name gets only records that were taken after it had been noticed.
         """
         cache = self._metadata.cache
-        has_lost = False
-        for topic, route in list(self.items()):
+        routes, has_lost = self._sealed or self, False
+        for topic, route in list(routes.items()):
             if deleted := cache.deletion_error(topic, route.topic_id, hint=DELETED_HINT):
                 probe("client.producer.topic_gone")
-                del self[topic], self._accumulator.topic_codecs[topic]
+                del routes[topic], self._accumulator.topic_codecs[topic]
                 self._accumulator.retire_topic(topic, deleted)
                 has_lost = True
             elif partition_count := cache.partition_count(topic):

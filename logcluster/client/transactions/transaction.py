@@ -459,7 +459,7 @@ class Transaction(Producer[Value, Key]):
             await self._all_sent
             await self._unrouted.wait_until_routed()
         self._state = "ending"
-        self._routes.clear()  # from here on `send_nowait` asks whether it may
+        self._routes.seal()  # `send_nowait` checks the state only if it finds no route
         await self.flush()
         self._held.check_topics()
         loss = self._loss()

@@ -34,6 +34,18 @@ async def test_what_a_block_sends_counts_when_it_is_left() -> None:
     assert cluster.committed("t") == [[b"0", b"1", b"2"]] * 3
 
 
+async def test_a_commit_that_waits_for_records_notices_that_their_topic_is_deleted() -> None:
+    cluster = make()
+    async with cluster.client() as client, transactional(client) as producer:
+        async with producer.transaction() as txn:
+            await txn.send("t", b"first")
+        del cluster.topics["t"]
+        cluster.metadata_offset += 1
+        with pytest.raises(RecordsLost, match="topic 't' was deleted"):
+            async with asyncio.timeout(5), producer.transaction() as txn:
+                txn.send_nowait("t", b"second")
+
+
 async def test_each_transaction_has_an_epoch_of_its_own_and_begins_at_sequence_0() -> None:
     cluster = make()
     async with cluster.client() as client, transactional(client) as producer:
