@@ -95,6 +95,7 @@ class KafkaLinkActor(KafkaActor):
             self._voice.ok(start, self.name)
             async with TaskScope(self.name, on_fault=self.note_fault) as scope:
                 scope.spawn(member.keep_alive(), name="heartbeats")
+                scope.spawn(member.watch_partitions(), name="metadata")
                 await self._take_part(cluster, member, producer, process, about)
             await member.leave()
         finally:
@@ -108,14 +109,12 @@ class KafkaLinkActor(KafkaActor):
             await member.join(lambda: not self.is_stopping)
             if member.must_join:
                 return
-            partition_count = len(cluster.partitions(self._progress.source))
             fetcher = await self._open(cluster, member)
             while transactions > 0 and not member.must_join and not self.is_stopping and not producer.has_doubts:
                 records = await self._read(fetcher)
                 if not records:
                     if not fetcher.positions:
                         await process.clock.sleep_ms(MAX_WAIT_MS)
-                    await self._follow_growth(cluster, member, partition_count)
                     continue
                 # Each restart costs a rebalance, which would use up the time for catching up.
                 transactions -= not self.is_hurrying
@@ -128,14 +127,6 @@ class KafkaLinkActor(KafkaActor):
         while self.is_hurrying and fetcher.has_advanced and len(records) < HURRIED_RECORDS_MAX:
             records += await fetcher.poll(is_hurrying=True)
         return records
-
-    async def _follow_growth(self, cluster: Cluster, member: Member, partition_count: int) -> None:
-        """Rejoin when the source has more partitions: in the classic protocol, clients start that rebalance."""
-        source = self._progress.source
-        if len(self.ledger.topics[source].keys) > partition_count:
-            await cluster.refresh([source])
-            if len(cluster.partitions(source)) > partition_count:
-                member.must_join = True
 
     async def _open(self, cluster: Cluster, member: Member) -> Fetcher:
         """Go on where the chain is."""

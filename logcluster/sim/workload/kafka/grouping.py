@@ -84,6 +84,7 @@ class KafkaGroupActor(KafkaActor):
         try:
             async with TaskScope(self.name, on_fault=self.note_fault) as scope:
                 scope.spawn(member.keep_alive(), name="heartbeats")
+                scope.spawn(member.watch_partitions(), name="metadata")
                 await self._take_part(cluster, member, process)
             was_member = await member.leave()
         except LogClusterError:

@@ -7,6 +7,8 @@ client does: it finds the coordinator again, rejoins, or joins with a new member
 from __future__ import annotations
 
 import contextlib
+import json
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
@@ -45,6 +47,7 @@ TOPIC_IDS_FROM: Final = 10
 JOIN_GRACE_MS: Final = 5_000
 HEARTBEATS_PER_SESSION: Final = 4
 BACKOFF_MS: Final = 50
+METADATA_AGE_MS_MAX: Final = 500
 
 
 class Member:
@@ -79,6 +82,8 @@ class Member:
         self._topics = sorted(topics)
         self._protocols = list(protocols)
         self._protocol = ""
+        self._assigned_counts: Counter[str] | None = None
+        """How many partitions of each topic this generation reads. Only its leader knows."""
         self._session_timeout_ms = session_timeout_ms
         self._rebalance_timeout_ms = rebalance_timeout_ms
 
@@ -172,6 +177,9 @@ class Member:
 
     async def _sync(self, plan: Mapping[str, list[Partition]]) -> None:
         """Say who reads what, if it leads, and learn what this one reads."""
+        # The counts are stored with the leader's assignment, because a static successor takes it over without planning.
+        counts = Counter(topic for partitions in plan.values() for topic, _ in partitions)
+        user_data = {self.member_id: json.dumps(counts).encode()}
         request = SyncGroupRequest(
             group_id=self.group,
             generation_id=self.generation,
@@ -180,14 +188,16 @@ class Member:
             protocol_type="consumer",
             protocol_name=self._protocol,
             assignments=[
-                SyncGroupRequest.SyncGroupRequestAssignment(member_id=member_id, assignment=_encode(partitions))
+                SyncGroupRequest.SyncGroupRequestAssignment(
+                    member_id=member_id, assignment=_encode(partitions, user_data.get(member_id))
+                )
                 for member_id, partitions in plan.items()
             ],
         )
         answer = await self._ask(request, timeout_ms=self._rebalance_timeout_ms + JOIN_GRACE_MS)
         if answer.error_code:
             raise self._cluster.refused(answer.error_code, f"the assignment of {self.group}")
-        self.assignment = _decode(bytes(answer.assignment))
+        self.assignment, self._assigned_counts = _decode(bytes(answer.assignment))
         self.committer_id = self.member_id
         self.must_join = False
 
@@ -200,6 +210,19 @@ class Member:
             if not self.must_join:
                 with contextlib.suppress(LogClusterError):
                     await self.heartbeat()
+
+    async def watch_partitions(self) -> None:
+        """As the leader, rejoin when partitions are added: in the classic protocol, clients start that rebalance."""
+        while True:
+            await self._cluster.process.clock.sleep_ms(METADATA_AGE_MS_MAX)
+            if self.must_join or (counts := self._assigned_counts) is None:
+                continue
+            topics, generation = sorted({*self._topics, *counts}), self.generation
+            with contextlib.suppress(LogClusterError):
+                await self._cluster.refresh(topics)
+            has_grown = any(len(self._cluster.partitions(topic)) > counts[topic] for topic in topics)
+            if has_grown and generation == self.generation:
+                self.must_join = True
 
     async def heartbeat(self) -> None:
         """Say that it is there; `must_join` and `is_lost` say what it has heard.
@@ -320,18 +343,20 @@ class Member:
         }
 
 
-def _encode(partitions: Iterable[Partition]) -> bytes:
+def _encode(partitions: Iterable[Partition], user_data: bytes | None) -> bytes:
     topics: dict[str, list[int]] = {}
     for topic, index in partitions:
         topics.setdefault(topic, []).append(index)
     named = [
         ConsumerProtocolAssignment.TopicPartition(topic=topic, partitions=indexes) for topic, indexes in topics.items()
     ]
-    return bytes(ConsumerProtocolAssignment(assigned_partitions=named, user_data=None).encode(version=0))
+    return bytes(ConsumerProtocolAssignment(assigned_partitions=named, user_data=user_data).encode(version=0))
 
 
-def _decode(assignment: bytes) -> list[Partition]:
+def _decode(assignment: bytes) -> tuple[list[Partition], Counter[str] | None]:
+    """The member's partitions, and for the leader, the number of assigned partitions of each topic."""
     if not assignment:
-        return []
-    topics = ConsumerProtocolAssignment.decode(assignment).assigned_partitions
-    return [(topic.topic, index) for topic in topics for index in topic.partitions]
+        return [], None
+    decoded = ConsumerProtocolAssignment.decode(assignment)
+    partitions = [(topic.topic, index) for topic in decoded.assigned_partitions for index in topic.partitions]
+    return partitions, Counter(json.loads(bytes(decoded.user_data))) if decoded.user_data else None

@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 import pytest
+from support.sim import backups
 
 from logcluster.check.history import Recorder
 from logcluster.core.coordinators.groups import offsets
 from logcluster.sim.scenarios.power import LOSSES
 from logcluster.sim.workload import Workload, WorkloadOptions
+from logcluster.sim.workload.kafka.cluster import Cluster
 from logcluster.sim.workload.kafka.group_turns import Generations, GroupTurns
 from logcluster.sim.workload.kafka.grouping import KafkaGroupActor
+from logcluster.sim.workload.kafka.member import Member
 from logcluster.sim.workload.kafka.options import KafkaMemberOptions, KafkaOptions, KafkaProducerOptions
 from logcluster.sim.workload.ledger import Ledger
 from logcluster.sim.workload.options import TopicOptions
@@ -72,6 +75,34 @@ def test_members_share_the_work_and_leave_nothing_out() -> None:
     assert workload.findings == []
     assert workload.statistics["kafka-commit.ok"] > 10
     assert workload.statistics["kafka-group-read.ok"] > 10
+
+
+@pytest.mark.parametrize(("age", "is_replaced"), [("new", False), ("new", True), ("old", True)])
+def test_the_leader_rejoins_when_partitions_are_added(age: str, is_replaced: bool) -> None:
+    """The successor of a static leader joins without a rebalance, and an old version does not learn that it leads."""
+
+    async def script(world: World, client) -> None:
+        async def join() -> Member:
+            bootstrap, rng = [world.nodes[0].kafka_endpoint], world.stream("kafka")
+            cluster = Cluster(world.driver, bootstrap, client_id="kafka", age=age, rng=rng, on_fault=pytest.fail)
+            timeouts = {"session_timeout_ms": 30_000, "rebalance_timeout_ms": 1_000}
+            member = Member(cluster, "g", ["t"], instance_id="static", protocols=["range"], **timeouts)
+            await member.join(lambda: True)
+            return member
+
+        await client.admin.create_topic("t", partitions=1)
+        member = await join()
+        await client.admin.create_partitions("t", 2)
+        if is_replaced:
+            member = await join()
+        assert member.assignment == [("t", 0)]
+        world.driver.spawn(member.watch_partitions(), name="metadata")
+        await world.wait(lambda: member.must_join, timeout_ms=2_000, what="the leader wants to rejoin")
+        await member.join(lambda: True)
+        await world.sleep_ms(2_000)
+        assert (member.assignment, member.must_join) == ([("t", 0), ("t", 1)], False)
+
+    backups.play(script, serves_kafka=True)
 
 
 def test_members_of_both_kinds_take_turns_in_one_group() -> None:
