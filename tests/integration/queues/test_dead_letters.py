@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 
 import pytest
 import pytest_asyncio
@@ -16,6 +17,8 @@ from logcluster.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(180)]
 
+WAIT_S = 30
+
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def cluster() -> AsyncIterator[Cluster]:
@@ -23,22 +26,36 @@ async def cluster() -> AsyncIterator[Cluster]:
         yield running
 
 
+@asynccontextmanager
+async def waiting_for(describe: Callable[[], str]) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(WAIT_S):
+            yield
+    except TimeoutError:
+        pytest.fail(f"waited {WAIT_S} s for {describe()}")
+
+
 async def read_letters(client: Client, topic: str, count: int) -> list[ConsumerRecord]:
     """All letters, once there are so many; and whatever comes within a second."""
-    while topic not in await client.admin.list_topics():
-        await asyncio.sleep(0.05)
+    async with waiting_for(lambda: f"topic {topic} to be created"):
+        while topic not in await client.admin.list_topics():
+            await asyncio.sleep(0.05)
     found: list[ConsumerRecord] = []
     async with client.consumer(topic, start="earliest") as consumer:
-        while len(found) < count:
-            found += await consumer.read(100, timeout_ms=1_000)
+        async with waiting_for(lambda: f"{count} letters in {topic}, which has {len(found)}"):
+            while len(found) < count:
+                found += await consumer.read(100, timeout_ms=1_000)
         found += await consumer.read(100, timeout_ms=1_000)
     return found
 
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def own_cluster() -> AsyncIterator[Cluster]:
-    """A broker that keeps restarting is marked as impaired, for twice as long each time."""
-    async with Cluster(brokers=3) as running:
+    """A cluster that replaces a leader when it exits, but not when it stalls.
+
+    Otherwise, a stall of 1.5 s lets another broker write the letter, and the armed one never reaches its failpoint.
+    """
+    async with Cluster(brokers=3, settings={"broker": {"session_timeout_ms": 600_000}}) as running:
         yield running
 
 
@@ -59,14 +76,26 @@ async def test_a_job_that_always_fails_is_one_letter_although_its_leader_dies(
             for number in range(5):
                 await producer.send(topic, b"%d" % number, key=b"key", headers=[("trace", b"t%d" % number)])
         done: list[bytes | None] = []
+        failure_count = 0
+
+        def describe_progress() -> str:
+            events = "\n".join(line for line in cluster.logs(armed).splitlines() if topic in line)
+            return (
+                f"4 acknowledgements and the crash of broker {armed}. Acknowledged: {done}; failures: {failure_count}; "
+                f"the broker is {cluster.state(armed)}, and has logged this about the topic:\n{events}"
+            )
+
         async with client.queue(topic, group=group) as queue:
-            while len(done) < 4 or cluster.state(armed) is ProcessState.RUNNING:
-                for delivery in await queue.read(10, timeout_ms=200):
-                    if delivery.value == b"2":
-                        await delivery.nack(reason="always")
-                    else:
-                        await delivery.ack()
-                        done.append(delivery.value)
+            async with waiting_for(describe_progress):
+                while len(done) < 4 or cluster.state(armed) is not ProcessState.STOPPED:
+                    for delivery in await queue.read(10, timeout_ms=200):
+                        if delivery.value == b"2":
+                            await delivery.nack(reason="always")
+                            failure_count += 1
+                        else:
+                            await delivery.ack()
+                            done.append(delivery.value)
+            assert "failpoint_hit" in cluster.logs(armed)
             [letter] = await read_letters(client, f"dlq.{group}", 1)
             assert await queue.read(10, timeout_ms=500) == []
         assert sorted(done, key=repr) == [b"0", b"1", b"3", b"4"]
