@@ -238,7 +238,7 @@ async def test_a_retry_of_a_large_batch_is_answered_although_much_waits(
 
 
 async def test_an_unexpected_error_is_told_and_holds_nobody_up(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    append = Leadership.append
+    write_all = Leadership.write_all
     count = 0
 
     def fail_once(*arguments: Any, **more: Any) -> Any:
@@ -246,9 +246,9 @@ async def test_an_unexpected_error_is_told_and_holds_nobody_up(world: World, mon
         count += 1
         if count == 1:
             raise ZeroDivisionError("planted")
-        return append(*arguments, **more)
+        return write_all(*arguments, **more)
 
-    monkeypatch.setattr(Leadership, "append", fail_once)
+    monkeypatch.setattr(Leadership, "write_all", fail_once)
     acks = list((await send(world, LARGE, batch(1))).partitions)
     assert error_of(acks[0]) is UnknownServerError
     assert not acks[1].HasField("error")

@@ -177,9 +177,8 @@ def test_the_retry_of_an_accepted_batch_is_a_duplicate_in_a_full_queue():
         assert not append(0).is_duplicate
         await asyncio.sleep(1)
         assert append(0).is_duplicate
-        for sequence in (1, 2):  # the second was sent before the first was refused
-            with pytest.raises(QueueFull):
-                append(sequence)
+        with pytest.raises(QueueFull):
+            append(1)
 
     play(script)
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final
 
 from logcluster.broker.queues.environment import Environment
 from logcluster.broker.replication.leadership import Leadership
-from logcluster.broker.replication.ports import WriteBatches
 from logcluster.broker.replication.replica import Replica
 from logcluster.core.queues import read_ahead
 from logcluster.core.queues.memory import Pressure, pressure_on
@@ -104,10 +103,13 @@ class QueueBudget:
         others = tuple(one for one in self._leadership.full_queues if one is not self)
         self._leadership.full_queues = (*others, self) if is_refused else others
 
-    def append(self, batches: Sequence[NewBatch], write: WriteBatches) -> Sequence[QueueFull]:
-        return [self.hindrance() for _ in batches]
+    def reserve(self, batch: NewBatch) -> None:
+        raise self.blocker()
 
-    def hindrance(self) -> QueueFull:
+    def release_unwritten(self) -> None:
+        """Do nothing, because `reserve` refuses every batch."""
+
+    def blocker(self) -> QueueFull:
         limit, replica = self.reached_limit or WAITING_LIMIT, self._replica
         self._environment.pools.report(limit, self.owner)
         return QueueFull(

@@ -33,7 +33,6 @@ from logcluster.broker.replication.transactions import LedTransactions
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.in_sync import LeaderSettings
 from logcluster.core.replication.leader import LeaderState
-from logcluster.core.replication.producer_state import advance_sequence
 from logcluster.model.disk_space_level import DiskSpaceLevel, disk_full
 from logcluster.model.errors import (
     ConcurrentTransactions,
@@ -46,7 +45,6 @@ from logcluster.model.errors import (
     NotEnoughReplicasAfterAppend,
     NotLeaderOrFollower,
     OffsetOutOfRange,
-    OutOfOrderSequenceNumber,
     RequestTimedOut,
 )
 from logcluster.model.probes import probe
@@ -56,10 +54,6 @@ from logcluster.record.header import TRANSACTIONAL_FLAG, NewBatch, stamp_all
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.wakeups import Signal
 
-_new_tuple: Final = tuple.__new__
-"""Calling the class of a named tuple takes twice as long."""
-_CRITICAL: Final = DiskSpaceLevel.CRITICAL
-"""A member of an enum takes long to look up."""
 START_COMMIT_TIMEOUT_MS: Final = 10_000
 DELETION_TIMEOUT_MS: Final = 8_000
 """Less than a client waits, so that it learns which replicas are missing."""
@@ -180,135 +174,49 @@ class Leadership(Role[int]):
     # -- appending -----------------------------------------------------------------------------------------------
 
     def append(self, batch: bytes, header: BatchHeader, *, acks_all: bool) -> Appended:
-        """Append one validated batch: judge its producer, stamp it, write it, offer it to the followers.
+        """Append a batch that this broker has built. Clients' batches go through `Admission` and `write_all` instead.
 
-        A retry is answered with its original place, before the in-sync set is looked at: it is in the log already.
+        A duplicate returns the position of its original. Nothing is written after any error but `StorageFailure`.
 
         Raises:
-            NotLeaderOrFollower: the leadership is over, or the log was just found damaged; nothing was written.
-            InvalidProducerEpoch, OutOfOrderSequenceNumber: see `ProducerStates.check_append`; nothing was written.
-            InvalidTransactionState: see `check_transaction`; nothing was written.
-            NotEnoughReplicas: `acks_all`, and the in-sync set is below its minimum; nothing was written.
-            DiskFull, LeaderNotAvailable: see `_refuse_full`; nothing was written.
-            RemoteStorageUnavailable: see `LeaderTier.check_room`; nothing was written.
-            QueueFull, LeaderNotAvailable: `guard` refused the batch; nothing was written.
-            TopicReadOnly: the topic belongs to a standby; nothing was written.
-            StorageFailure: the disk failed; the outcome is unknown and the log directory stops.
+            NotLeaderOrFollower: the leadership is over.
+            LogClusterError: see `ProducerStates.check_append`, `check_transaction`, `blocker`, `AppendGuard.reserve`
+                and `write_all`.
         """
-        (outcome,) = self.append_all(((batch, header),), acks_all=acks_all)
-        if isinstance(outcome, LogClusterError):
-            raise outcome
-        return outcome
-
-    def append_all(
-        self, batches: Sequence[NewBatch], acks_all: bool, times: Times | None = None
-    ) -> Sequence[Appended | LogClusterError]:
-        """As `append` for each of them, in order, but what may be appended is written together.
-
-        Returns: for each the place it has, or what `append` would raise.
-        """
-        if len(batches) == 1:
-            known = self._judge(batches[0][1], acks_all)
-            return self._write_accepted(batches, acks_all, times) if known is None else [known]
-        outcomes: list[Appended | LogClusterError] = []
-        accepted: list[NewBatch] = []
-        next_of: dict[int, tuple[int, int, int]] = {}
-        """What each producer of an accepted batch may send next: epoch, sequence, whether it is of a transaction."""
-        for new in batches:
-            header = new[1]
-            producer_id = header.producer_id
-            if producer_id >= 0:
-                is_transactional = header.attributes & TRANSACTIONAL_FLAG
-                expected = next_of.get(producer_id)
-                if expected != (header.producer_epoch, header.base_sequence, is_transactional):
-                    if expected is not None:  # judged by what is written
-                        outcomes += self._write_accepted(accepted, acks_all, times)
-                        accepted = []
-                        next_of.clear()
-                    known = self._judge(header, acks_all)
-                    if known is not None:
-                        outcomes += self._write_accepted(accepted, acks_all, times)
-                        accepted = []
-                        next_of.clear()
-                        outcomes.append(known)
-                        continue
-                next_sequence = advance_sequence(header.base_sequence, header.record_count)
-                next_of[producer_id] = header.producer_epoch, next_sequence, is_transactional
-            accepted.append(new)
-        outcomes += self._write_accepted(accepted, acks_all, times)
-        return outcomes
-
-    def _judge(self, header: BatchHeader, acks_all: bool) -> Appended | LogClusterError | None:
-        """What its producer's earlier batches say of one; None: it may be appended."""
         replica = self.replica
-        if header.producer_id < 0:
-            return None
         if self.is_over:
-            return self._over()
-        try:
-            known = replica.producers.check_append(
-                header.producer_id, header.producer_epoch, header.base_sequence, header.record_count
-            )
-            if known is None:
-                if header.attributes & TRANSACTIONAL_FLAG or replica.producers.transactions.open:
-                    self.transactions.check(header)
-                return None
-        except OutOfOrderSequenceNumber as error:
-            return (self._hindrance(acks_all=acks_all) or error).with_traceback(None)
-        except LogClusterError as error:
-            return error.with_traceback(None)
-        probe("producer.duplicate_answered")
-        append_time_ms = known.timestamp_ms if replica.stamps_append_time else -1
-        return Appended(known.base_offset, known.last_offset + 1, append_time_ms, True)
+            raise NotLeaderOrFollower("the leader has changed", topic=replica.topic, partition=replica.index)
+        if header.producer_id >= 0:
+            if (original := replica.find_duplicate(header)) is not None:
+                return original
+            self.transactions.check(header)
+        if (error := self.blocker(header.size_bytes, acks_all=acks_all)) is not None:
+            raise error
+        if self.guard is not None:
+            self.guard.reserve((batch, header))
+        return self.write_all([(batch, header)])[0]
 
-    def _hindrance(self, *, acks_all: bool) -> LogClusterError | None:
-        """Why nothing can be appended now.
+    def blocker(self, size_bytes: int, *, acks_all: bool) -> LogClusterError | None:
+        """Return why the partition accepts no writes now, or None after reserving disk space for one.
 
-        A batch that is out of order may follow one that was refused for this: told the same, its producer sends both
-        again. librdkafka would begin a new epoch otherwise, and write other batches twice.
+        The errors, in order:
+            TopicReadOnly: the topic belongs to a standby.
+            LeaderNotAvailable: the queue is being deleted.
+            RemoteStorageUnavailable, DiskFull, LeaderNotAvailable: see `_reserve_disk_space`.
+            NotEnoughReplicas, DiskFull: with `acks_all`, too few replicas could commit the write.
         """
-        try:
-            self.replica.check_writable()
-            if self.is_being_deleted:
-                raise self._being_deleted()
-            self._take_room(0)
-            if acks_all:
-                self.state.check_can_commit()
-        except LogClusterError as error:
-            return error
-        return None if self.guard is None else self.guard.hindrance()
-
-    def _over(self) -> NotLeaderOrFollower:
-        return NotLeaderOrFollower("the leader has changed", topic=self.replica.topic, partition=self.replica.index)
-
-    def _being_deleted(self) -> LeaderNotAvailable:
-        return LeaderNotAvailable("the queue is being deleted", topic=self.replica.topic, partition=self.replica.index)
-
-    def _write_accepted(
-        self, batches: Sequence[NewBatch], acks_all: bool, times: Times | None
-    ) -> Sequence[Appended | LogClusterError]:
-        """Write what its producers may append, if there is room for it and, with `acks_all`, a way to commit it."""
-        if not batches:
-            return ()
         replica, state = self.replica, self.state
         try:
-            if self.is_over:
-                raise self._over()
             replica.check_writable()
             if self.is_being_deleted:
-                raise self._being_deleted()
-            size_bytes = 0
-            for _, header in batches:
-                size_bytes += header.size_bytes
-            self._take_room(size_bytes)
+                return LeaderNotAvailable("the queue is being deleted", topic=replica.topic, partition=replica.index)
+            self._reserve_disk_space(size_bytes)
             # ablation min-insync-replicas: False
             if acks_all and (state.has_full_member or state.is_under_min):
                 state.check_can_commit()
-            if self.guard is not None:
-                return self.guard.append(batches, self.write_all)
-            return self.write_all(batches, None, times)
         except LogClusterError as error:
-            return [error.with_traceback(None)] * len(batches)
+            return error.with_traceback(None)
+        return None
 
     def write_all(
         self,
@@ -334,8 +242,10 @@ class Leadership(Role[int]):
         data, headers = stamp_all(batches, base_offset, self.leader_epoch, append_time_ms)
         try:
             log.append(data, headers, wall_ms)
-        except (CorruptLog, DiskFull) as error:
-            self._refuse_append(error)
+        except LogClusterError as error:
+            if self.guard is not None:
+                self.guard.release_unwritten()
+            self._raise_append_error(error)
         failpoint("produce.after_append")
         next_offset = log.log_end_offset
         replica.appended_record_count += next_offset - base_offset
@@ -344,7 +254,7 @@ class Leadership(Role[int]):
         for header in headers:
             first_offset = header.base_offset
             end_offset = first_offset + header.last_offset_delta + 1
-            appended.append(_new_tuple(Appended, (first_offset, end_offset, append_time_ms, False)))
+            appended.append(Appended(first_offset, end_offset, append_time_ms, is_duplicate=False))
             if header.producer_id >= 0:
                 replica.producers.record(
                     header.producer_id,
@@ -377,12 +287,12 @@ class Leadership(Role[int]):
         """
         replica, state = self.replica, self.state
         log, clock = replica.log, replica.clock
-        self._take_room(len(data))
+        self._reserve_disk_space(len(data))
         state.check_can_commit()
         try:
             log.append(data, headers, allow_gap=True, now_ms=stamp_ms(clock))
-        except (CorruptLog, DiskFull) as error:
-            self._refuse_append(error)
+        except LogClusterError as error:
+            self._raise_append_error(error)
         replica.appended_record_count += replica.record_producers(data, headers, clock.monotonic_ms())
         replica.appended_size_bytes += len(data)
         state.on_append(log.log_end_offset, clock.monotonic_ms())
@@ -393,16 +303,18 @@ class Leadership(Role[int]):
         if not replica.is_synced_before_report and state.on_local_report(log.log_end_offset, clock.monotonic_ms()):
             self._committed()
 
-    def _refuse_append(self, error: LogClusterError) -> NoReturn:
-        """The log looked, before it wrote, whether it can be used, and cut off what found no room."""
+    def _raise_append_error(self, error: LogClusterError) -> NoReturn:
+        """Raise the client's error for a failed append. After `DiskFull` or `CorruptLog`, nothing was written."""
         if isinstance(error, DiskFull):
-            self._refuse_full()  # somebody else has taken the reserve
-        probe("produce.refused_by_damage_just_found")
-        raise NotLeaderOrFollower(
-            "the replica's log is damaged", topic=self.replica.topic, partition=self.replica.index
-        ) from error
+            self._refuse_full()  # another process has used the reserved space
+        if isinstance(error, CorruptLog):
+            probe("produce.refused_by_damage_just_found")
+            raise NotLeaderOrFollower(
+                "the replica's log is damaged", topic=self.replica.topic, partition=self.replica.index
+            ) from error
+        raise error
 
-    def _take_room(self, size_bytes: int) -> None:
+    def _reserve_disk_space(self, size_bytes: int) -> None:
         """Account for an append. Raises as `LeaderTier.check_room` and `_refuse_full`."""
         if self.tier is not None:
             self.tier.check_room()
@@ -419,7 +331,7 @@ class Leadership(Role[int]):
         """
         # ablation reserve-from-internal-topics: return
         space = self.replica.space
-        if space is not None and space.room >= _CRITICAL:
+        if space is not None and space.room >= DiskSpaceLevel.CRITICAL:
             raise disk_full([self.leader_id], lacks_inodes=space.lacks_inodes)
         if self.state.has_follower_low_on_space():
             self.state.check_members_not_full()

@@ -166,23 +166,23 @@ class Appended(NamedTuple):
     is_duplicate: bool
 
 
-WriteBatches = Callable[[Sequence[NewBatch]], Sequence[Appended]]
-
-
 class FullQueue(Protocol):
     """A queue that refuses the new batches of its owner."""
 
     owner: str
 
-    def hindrance(self) -> LogClusterError:
+    def blocker(self) -> LogClusterError:
         """Report a refusal, and return its error."""
 
 
 class AppendGuard(Protocol):
-    """Can refuse new batches of clients. It never sees the retry of a batch that is in the log."""
+    """Limits the length of a topic's queue. It never sees a duplicate."""
 
-    def append(self, batches: Sequence[NewBatch], write: WriteBatches) -> Sequence[Appended | LogClusterError]:
-        """Pass the admitted batches to `write`, and return the outcome of every batch. Raises: as `write`."""
+    def reserve(self, batch: NewBatch) -> None:
+        """Count a batch that is about to be appended, or raise the error that refuses it."""
 
-    def hindrance(self) -> LogClusterError | None:
-        """The error that every new batch would get now, if there is one."""
+    def release_unwritten(self) -> None:
+        """Cancel the reservations of the batches whose write has failed."""
+
+    def blocker(self) -> LogClusterError | None:
+        """Return the error that every new batch would get now, if there is one."""

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from logcluster.broker.replication.ports import RemoteReads
+from logcluster.broker.replication.ports import Appended, RemoteReads
 from logcluster.broker.replication.producer_recovery import read_kept_producers
 from logcluster.core.metadata.standby_topics import read_only_error
 from logcluster.core.metadata.topic_config import TopicConfig
@@ -204,13 +204,20 @@ class Replica:
 
     # -- producers -----------------------------------------------------------------------------------------------
 
-    def holds(self, header: BatchHeader) -> bool:
-        """Whether a client's batch is a retry of one that is in the log.
+    def find_duplicate(self, header: BatchHeader) -> Appended | None:
+        """Return the position of the original if a client's batch is already in the log.
 
         Raises: as `ProducerStates.check_append`.
         """
-        facts = (header.producer_id, header.producer_epoch, header.base_sequence, header.record_count)
-        return header.has_producer and self.producers.check_append(*facts) is not None
+        if header.producer_id < 0:
+            return None
+        original = self.producers.check_append(
+            header.producer_id, header.producer_epoch, header.base_sequence, header.record_count
+        )
+        if original is None:
+            return None
+        append_time_ms = original.timestamp_ms if self.stamps_append_time else -1
+        return Appended(original.base_offset, original.last_offset + 1, append_time_ms, is_duplicate=True)
 
     def record_producers(self, data: bytes, headers: Iterable[BatchHeader], now_ms: int) -> int:
         """Remember who wrote these batches, which their leader has judged. Returns the number of records."""

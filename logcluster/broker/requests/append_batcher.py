@@ -1,16 +1,14 @@
 """Appends the batches that arrived in one turn of the event loop, grouped by partition and in order.
 
-Writing, offering to followers, advancing the high watermark and responding happen once per group. This reduces the
-cost per batch under load, and adds none for a single batch. Partitions beyond `PARTITIONS_PER_ROUND` stay for the next
-rounds, oldest first, and their later batches join them there.
+`Admission` checks each batch. Consecutive admitted batches share one write, one send to the followers and one wait for
+the high watermark. This reduces the cost per batch under load, and adds no delay. Partitions beyond
+`PARTITIONS_PER_ROUND` stay for the next rounds, oldest first, and their later batches join them there.
 
-Invariant: leadership is checked in the same turn in which the batches are appended.
+Invariant: no callback runs between the admission of a batch and its write, so the result of the checks still holds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -19,33 +17,26 @@ from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import Appended
-from logcluster.broker.requests.batch_checks import unexpected
-from logcluster.broker.requests.batch_keys import check_keys
-from logcluster.broker.requests.batch_times import AheadWarnings, plain_times, settle_times
+from logcluster.broker.requests.admission import Admission, PendingWrite
+from logcluster.broker.requests.batch_checks import client_error
 from logcluster.broker.requests.produce_call import IncomingBatch
-from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.core.replication.producer_budget import ProducerBudget
-from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.caller import Caller
-from logcluster.model.errors import LogClusterError, NotEnoughReplicas, OutOfOrderSequenceNumber
-from logcluster.model.limits import KIB
-from logcluster.record.header import BatchHeader, NewBatch
+from logcluster.model.errors import LogClusterError
+from logcluster.model.probes import probe
 from logcluster.record.header_filter import HeaderFilter
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
 from logcluster.runtime.turn_end import TurnEnd
 
 NEW_LOG_COST: Final = 600
-"""Of the first batch of a log, in the unit of `LoopBudget`: its directory and file are made."""
+"""The `LoopBudget` cost of a log's first batch, which creates a directory and a file."""
 PARTITIONS_PER_ROUND: Final = 100
-"""Each takes a write, and perhaps the opening of its file. One message to a follower holds as many."""
+"""Each partition takes a write, and may have to open its file. One message to a follower holds this many."""
 LATENESS_MS_MAX: Final = 20
-"""After its deadline a batch may still wait together with later ones."""
-TOGETHER_SIZE_BYTES_MAX: Final = 256 * KIB
-"""Of batches that are written at once; a larger one is written alone."""
+"""How late a batch may time out because it shares its wait with later batches."""
 
-Target = tuple[Partition, HeaderFilter | None, bool, Caller]
-"""An authorized partition, the header filter, whether it is compacted, and the caller, which keeps its `id` unique."""
+Target = tuple[Partition, HeaderFilter | None, Caller]
+"""An authorized partition, the caller's header filter, and the caller, whose `id` must not be reused meanwhile."""
 
 
 class AppendBatcher:
@@ -55,28 +46,27 @@ class AppendBatcher:
         turn_end: runs the round after the turn's reads, and then sends each follower its batches in one frame.
     """
 
-    def __init__(self, *, clock: Clock, turn_end: TurnEnd, producers: ProducerBudget | None = None) -> None:
+    def __init__(self, admission: Admission, *, clock: Clock, turn_end: TurnEnd) -> None:
+        self._admission = admission
         self._clock = clock
-        self._ahead_warnings = AheadWarnings(clock)
-        self._producers = producers
         self._turn_end = turn_end
         self.waiting: dict[Partition, list[IncomingBatch]] = {}
         self.targets: dict[tuple[int, str, int, bytes], Target] = {}
         """This round's lookups, by `id(caller)`, topic, partition and topic ID. Add only while batches are waiting."""
 
     def creates_log(self, partition: Partition) -> bool:
-        """Whether the next batch for a partition is the one that creates the files of its log."""
+        """Whether the next batch for a partition creates the files of its log."""
         log = partition.log
         return log.log_end_offset == log.log_start_offset and not log.files.is_there and partition not in self.waiting
 
     def add(self, partition: Partition, batch: IncomingBatch) -> None:
-        """Have a validated batch appended and settled with the others of this round."""
+        """Queue a validated batch for the round at the end of this turn."""
         if not self.waiting:
             self._turn_end.add_first(self._append_round)
         self.waiting.setdefault(partition, []).append(batch)
 
     def append_now(self, partition: Partition, last: IncomingBatch) -> None:
-        """Append what waits for a partition, and then another batch."""
+        """Append a partition's waiting batches and then `last`, without waiting for the round."""
         batches = self.waiting.pop(partition, [])
         batches.append(last)
         self._append({partition: batches})
@@ -92,137 +82,80 @@ class AppendBatcher:
         self._append(waiting)
 
     def _append(self, waiting: dict[Partition, list[IncomingBatch]]) -> None:
-        now_ms = stamp_ms(self._clock)
-        times = now_ms, self._clock.monotonic_ms()
-        config: TopicConfig | None = None
-        topic, oldest_ms_min, newest_ms_max = "", 0, -1
+        pending = PendingWrite(wall_ms=stamp_ms(self._clock), now_ms=self._clock.monotonic_ms())
         for partition, batches in waiting.items():
-            replica = partition.replica
-            if replica.config is not config or replica.topic != topic:
-                config, topic = replica.config, replica.topic
-                oldest_ms_min, newest_ms_max = plain_times(replica, now_ms)
-            self._append_to(partition, batches, times, oldest_ms_min, newest_ms_max)
-
-    def _append_to(
-        self,
-        partition: Partition,
-        batches: list[IncomingBatch],
-        times: tuple[int, int],
-        oldest_ms_min: int,
-        newest_ms_max: int,
-    ) -> None:
-        producers = partition.producers
-        leadership: Leadership | None = None
-        accepted: list[IncomingBatch] = []
-        contents: list[NewBatch] = []
-        size_bytes = 0
-        new_users: dict[int, str] = {}
-        for batch in batches:
-            try:
-                if leadership is None or batch.leader_epoch not in (None, leadership.leader_epoch):
+            for batch in batches:
+                if pending.batches and not pending.can_include(batch):
+                    _write(pending)
+                try:
                     leadership = partition.require_leader(batch.leader_epoch)
-                if leadership.full_queues:
-                    _check_queues(leadership, batch.call.caller, batch.header)
-                if batch.keys is not None:
-                    check_keys(partition.replica, batch.header, batch.keys)
-                oldest_ms, newest_ms = batch.times
-                if oldest_ms < oldest_ms_min or newest_ms > newest_ms_max or newest_ms != batch.header.max_timestamp_ms:
-                    self._settle_times(partition, batch, times[0])
-            except Exception as error:  # noqa: BLE001 - after a bug, the others of this round must not wait for ever
-                batch.call.fail(batch, error if isinstance(error, LogClusterError) else unexpected(error))
-                continue
-            header = batch.header
-            size_bytes += header.size_bytes
-            if accepted and (size_bytes > TOGETHER_SIZE_BYTES_MAX or batch.acks_all != accepted[0].acks_all):
-                _append_together(leadership, accepted, contents, times)
-                accepted, contents, size_bytes = [], [], header.size_bytes
-            # Only now is it known whether the batches before it could be written.
-            if batch.previous is not None and batch.previous.error_code and producers.can_miss_gap(header.producer_id):
-                batch.call.fail(batch, NotEnoughReplicas("the producer's previous batch has failed; retry in order"))
-            elif (
-                header.producer_id < 0
-                or ((entry := producers.get(header.producer_id)) is not None and entry.user is not None)
-                or self._admit(producers, batch, new_users)
-            ):
-                accepted.append(batch)
-                contents.append((batch.data, header))
-        if accepted and leadership is not None:
-            _append_together(leadership, accepted, contents, times)
-        if new_users:
-            producers.set_users(new_users)
-
-    def _settle_times(self, partition: Partition, batch: IncomingBatch, now_ms: int) -> None:
-        batch.data, batch.header = settle_times(partition.replica, batch.data, batch.header, batch.times, now_ms)
-        self._ahead_warnings.check(partition.replica, batch.times[1], now_ms)
-
-    def _admit(self, producers: ProducerStates, batch: IncomingBatch, new_users: dict[int, str]) -> bool:
-        """Note the user of a producer that has none yet, or refuse its batch."""
-        call, header, producer_id = batch.call, batch.header, batch.header.producer_id
-        user = "" if call.caller.is_node else call.caller.principal
-        is_new = producer_id not in new_users and producers.get(producer_id) is None
-        # Refusing a transaction would only make it time out: its marker creates the entry anyway.
-        if user and self._producers is not None and is_new and not header.is_transactional:
-            numbers = producer_id, header.producer_epoch, header.base_sequence
-            try:
-                self._producers.admit(user, producers, numbers, self._clock.monotonic_ms(), self._clock.now_ms())
-            except LogClusterError as error:
-                call.fail(batch, error)
-                return False
-        new_users[producer_id] = user
-        return True
+                    outcome = self._admission.admit(leadership, batch, pending)
+                except Exception as error:  # noqa: BLE001 - after a bug, the other batches must still get a response
+                    outcome = client_error(error)
+                if outcome is None:
+                    pending.add(leadership, batch)
+                    continue
+                _write(pending)
+                if isinstance(outcome, LogClusterError):
+                    batch.call.fail(batch, outcome)
+                else:
+                    probe("producer.duplicate_answered")
+                    _acknowledge(leadership, [batch], [outcome])
+            _write(pending)
 
 
-def _check_queues(leadership: Leadership, caller: Caller, header: BatchHeader) -> None:
-    """Refuse a new batch if its producer owns a full queue. A broker's own writes may already be confirmed."""
-    with suppress(OutOfOrderSequenceNumber):  # it may follow a refused batch
-        if caller.is_node or leadership.replica.holds(header):
-            return
-    for queue in leadership.full_queues:
-        if queue.owner == caller.principal:
-            raise queue.hindrance()
-
-
-def _append_together(
-    leadership: Leadership, batches: list[IncomingBatch], contents: list[NewBatch], times: tuple[int, int]
-) -> None:
-    """Append batches that have the same `acks_all`, and settle them when they are safe enough."""
-    acks_all = batches[0].acks_all
-    outcomes: Sequence[Appended | LogClusterError]
+def _write(pending: PendingWrite) -> None:
+    """Write the pending batches, if there are any."""
+    leadership, batches = pending.leadership, pending.batches
+    if leadership is None:
+        return
+    pending.clear()
+    contents = [(batch.data, batch.header) for batch in batches]
     try:
-        outcomes = leadership.append_all(contents, acks_all, times)
-    except Exception as error:  # noqa: BLE001 - those who wait, for other partitions too, must not wait for ever
-        outcomes = [unexpected(error)] * len(batches)
-    log_start_offset = leadership.replica.start_offset
-    together: list[IncomingBatch] = []
+        positions = leadership.write_all(contents, times=(pending.wall_ms, pending.now_ms))
+    except Exception as error:  # noqa: BLE001 - after a bug, the other batches must still get a response
+        failure = client_error(error)
+    else:
+        _acknowledge(leadership, batches, positions)
+        return
+    for batch in batches:
+        batch.call.fail(batch, failure)
+
+
+def _acknowledge(leadership: Leadership, batches: list[IncomingBatch], positions: list[Appended]) -> None:
+    """Give stored batches their positions, and complete them once they have the requested acknowledgements."""
+    replica = leadership.replica
+    log_start_offset = replica.start_offset
+    group: list[IncomingBatch] = []  # batches with similar deadlines, which share one waiter
     end_offset = -1
-    for index, batch in enumerate(batches):
-        call, outcome = batch.call, outcomes[index]
-        if not isinstance(outcome, tuple):
-            call.fail(batch, outcome)
-            continue
-        base_offset, next_offset, append_time_ms, _ = outcome
-        batch.position, batch.data = (base_offset, append_time_ms, log_start_offset), b""
+    for batch, position in zip(batches, positions, strict=True):
+        call = batch.call
+        if batch.header.producer_id >= 0:
+            replica.producers.set_user(batch.header.producer_id, call.user)
+        batch.position = position.base_offset, position.log_append_time_ms, log_start_offset
+        batch.data = b""
         if call.on_append is not None:
             call.on_append(batch)
-        if together and (
-            next_offset < end_offset or not 0 <= call.deadline_ms - together[0].call.deadline_ms <= LATENESS_MS_MAX
-        ):
-            _settle_when_safe(leadership, end_offset, together)
-            together = []
-        together.append(batch)
-        end_offset = next_offset
-    if together:
-        _settle_when_safe(leadership, end_offset, together)
+        if group and not 0 <= call.deadline_ms - group[0].call.deadline_ms <= LATENESS_MS_MAX:
+            _complete_when_committed(leadership, end_offset, group)
+            group = []
+        group.append(batch)
+        end_offset = position.next_offset
+    _complete_when_committed(leadership, end_offset, group)
 
 
-def _settle_when_safe(leadership: Leadership, end_offset: int, batches: list[IncomingBatch]) -> None:
+def _complete_when_committed(leadership: Leadership, end_offset: int, batches: list[IncomingBatch]) -> None:
+    """Complete batches when the high watermark reaches `end_offset`, or immediately without `acks_all`."""
     last = batches[-1]
-    if not (last.acks_all and leadership.when_committed(end_offset, last.call.deadline_ms, partial(_settle, batches))):
-        _settle(batches, None)
+    is_waiting = last.acks_all and leadership.when_committed(
+        end_offset, last.call.deadline_ms, partial(_complete, batches)
+    )
+    if not is_waiting:
+        _complete(batches, None)
 
 
-def _settle(batches: list[IncomingBatch], error: LogClusterError | None) -> None:
-    """Batches are committed, or their outcome is unknown."""
+def _complete(batches: list[IncomingBatch], error: LogClusterError | None) -> None:
+    """Complete stored batches. An error means that their outcome is unknown."""
     failpoint("produce.before_answer")
     for batch in batches:
         if error is not None:

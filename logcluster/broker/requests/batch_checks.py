@@ -32,11 +32,11 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.step_runner import run_in_turns
 
 DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX: Final = 1 * MIB
-"""About a millisecond, or four with gzip; more is decompressed by a thread."""
+"""Takes about a millisecond, or four with gzip. Larger batches are decompressed on a thread."""
 LARGE_SIZE_BYTES_MAX: Final = 4 * MIB
 LARGE_RECORD_COUNT_MAX: Final = 100_000
 LARGE_AT_ONCE_MAX: Final = 8
-"""Batches decompressed at once. Those above either bound, which nobody sends by accident, come one by one."""
+"""The number of batches that are decompressed concurrently. Those above either bound are handled one at a time."""
 
 log = get_logger("scope")
 
@@ -49,26 +49,26 @@ class ProducerPartition(NamedTuple):
     producer_id: int
 
 
-def producer_of(replica: Replica, producer_id: int) -> ProducerPartition:
-    """Who writes to this partition under this id; -1: without one."""
+def producer_key(replica: Replica, producer_id: int) -> ProducerPartition:
+    """Return the ordering key of a producer in a partition. `producer_id` is -1 if it has none."""
     return ProducerPartition(replica.topic_id, replica.index, producer_id)
 
 
 Prepare = Callable[[], Coroutine[Any, Any, None]]
 """The work that remains before a batch may be appended."""
-GoOn = Callable[[LogClusterError | None], None]
-"""Told once; what it raises is logged."""
+OnPrepared = Callable[[LogClusterError | None], None]
+"""Called once with the error of `Prepare`, if any. Its own exceptions are logged."""
 
 
 class _Waiting(NamedTuple):
     prepare: Prepare
-    go_on: GoOn
+    on_prepared: OnPrepared
     size_bytes: int
     user: str
 
 
 class BatchChecks:
-    """Passes on batches whose records are valid. `close` cancels the checks in progress.
+    """Validates records, and queues the batches that must wait. `close` cancels the checks in progress.
 
     Args:
         is_deep: whether to validate the records; otherwise only the order of the batches is preserved.
@@ -80,15 +80,15 @@ class BatchChecks:
         self._disk = disk
         self._scope = TaskScope("produce")
         self.queues: dict[ProducerPartition, deque[_Waiting]] = {}
-        """Whose batches wait."""
+        """The deferred batches of each producer."""
         self._waiting_size_bytes = 0
-        self._large = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
+        self._large_slots = asyncio.Semaphore(LARGE_AT_ONCE_MAX)
         self._waiting_by_user: Counter[str] = Counter()
-        self._huge = asyncio.Semaphore(1)
+        self._huge_slot = asyncio.Semaphore(1)
 
     def is_busy(self, replica: Replica, producer_id: int) -> bool:
-        """Whether a batch of this producer has to wait, because another one does, or because this turn is full."""
-        return self.turns.is_full or (bool(self.queues) and producer_of(replica, producer_id) in self.queues)
+        """Whether a batch must be deferred, because an earlier one of its producer is, or this turn is full."""
+        return self.turns.is_full or (bool(self.queues) and producer_key(replica, producer_id) in self.queues)
 
     def begin(self, batch: IncomingBatch) -> Prepare | None:
         """Check a batch now and set its `times`, or return the remaining work if that takes longer.
@@ -107,7 +107,7 @@ class BatchChecks:
             self.turns.spend(cost)
             return None
         except LogClusterError:
-            # What it cost is not known, and there may be more of its kind.
+            # The cost of the failed check is unknown, and more invalid batches may follow.
             self.turns.spend(TURN_COST_MAX)
             raise
 
@@ -118,7 +118,7 @@ class BatchChecks:
                 batch.data, header, size_bytes_max=DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX, origin=batch.origin
             )
         except MessageTooLarge:
-            # Some codecs notice only when they have decompressed that much.
+            # Some codecs fail only after they have decompressed up to the limit.
             self.turns.spend(decompression_cost(header.codec, DECOMPRESSED_ON_LOOP_SIZE_BYTES_MAX))
             return partial(self._check_large, batch)
         self.turns.spend(decompression_cost(header.codec, records.size_bytes))
@@ -133,57 +133,56 @@ class BatchChecks:
         batch.times = records.times
         return None
 
-    def later(
+    def defer(
         self,
         producer: ProducerPartition,
         prepare: Prepare,
-        go_on: GoOn,
+        on_prepared: OnPrepared,
         *,
         size_bytes: int,
         user: str,
         waiting_size_bytes_max: int | None = None,
     ) -> None:
-        """Call `go_on` once with the error of `prepare`, if any, behind this producer's waiting batches.
+        """Run `prepare` and then `on_prepared`, after the producer's earlier deferred batches.
 
         Args:
-            waiting_size_bytes_max: how much may wait, over all producers, this batch included; None: all there is room
-                for.
+            waiting_size_bytes_max: the limit for all deferred batches, including this one; None for the default.
 
         Raises:
-            Overloaded: too much waits.
+            Overloaded: the limit is reached.
         """
         if waiting_size_bytes_max is None:
             waiting_size_bytes_max = UNCHECKED_BATCHES_SIZE_BYTES_MAX
         if user != ANONYMOUS and 8 * self._waiting_by_user[user] > waiting_size_bytes_max:
-            waiting_size_bytes_max -= waiting_size_bytes_max // 4  # the rest is for users who have little waiting
+            waiting_size_bytes_max -= waiting_size_bytes_max // 4  # a quarter is reserved for light users
         if self._waiting_size_bytes and self._waiting_size_bytes + size_bytes > waiting_size_bytes_max:
             probe("produce.too_much_unchecked")
             raise Overloaded("too many batches are waiting to be appended", size_bytes=self._waiting_size_bytes)
         self._count(user, size_bytes)
-        waiting = _Waiting(prepare, go_on, size_bytes, user)
+        waiting = _Waiting(prepare, on_prepared, size_bytes, user)
         queue = self.queues.get(producer)
         if queue is not None:
             probe("produce.waited_for_earlier_batch")
             queue.append(waiting)
             return
         self.queues[producer] = queue = deque((waiting,))
-        self._scope.spawn(self._work_off(producer, queue), name=f"check-{producer.partition}")
+        self._scope.spawn(self._drain(producer, queue), name=f"check-{producer.partition}")
 
     def _count(self, user: str, size_bytes: int) -> None:
         self._waiting_size_bytes += size_bytes
         if held_bytes := self._waiting_by_user.pop(user, 0) + size_bytes:
             self._waiting_by_user[user] = held_bytes
 
-    async def _work_off(self, producer: ProducerPartition, queue: deque[_Waiting]) -> None:
+    async def _drain(self, producer: ProducerPartition, queue: deque[_Waiting]) -> None:
         try:
             while queue:
-                prepare, go_on, size_bytes, user = queue[0]
-                outcome = await _outcome(prepare)
+                prepare, on_prepared, size_bytes, user = queue[0]
+                outcome = await _error_of(prepare)
                 queue.popleft()
                 self._count(user, -size_bytes)
                 try:
-                    go_on(outcome)
-                except Exception as error:  # noqa: BLE001 - the same
+                    on_prepared(outcome)
+                except Exception as error:  # noqa: BLE001 - after a bug, the other batches must still get a response
                     unexpected(error)
         finally:
             for waiting in queue:
@@ -191,10 +190,10 @@ class BatchChecks:
             del self.queues[producer]
 
     async def check(self, batch: IncomingBatch, *, is_brief: bool = False) -> None:
-        """Check a batch of any size, a step per turn.
+        """Check a batch of any size, one step per turn.
 
         Args:
-            is_brief: neither this nor what follows takes long.
+            is_brief: both the check and the append are quick, so they may run ahead of longer work.
 
         Raises:
             MessageTooLarge: it would decompress to more than the limit.
@@ -202,18 +201,18 @@ class BatchChecks:
         """
         if self.is_deep or batch.keys is not None:
             await self.turns.next(is_brief=is_brief)
-        rest = self.begin(batch)
-        if rest is not None:
-            await rest()
+        remaining = self.begin(batch)
+        if remaining is not None:
+            await remaining()
 
     async def _check_large(self, batch: IncomingBatch) -> None:
-        await self._decompressed(
+        await self._with_decompressed(
             batch, lambda records: self._finish(batch, records, check_in_steps(records, batch.keys))
         )
 
-    async def _decompressed(self, batch: IncomingBatch, use: Callable[[BatchRecords], Awaitable[None]]) -> None:
+    async def _with_decompressed(self, batch: IncomingBatch, use: Callable[[BatchRecords], Awaitable[None]]) -> None:
         if batch.header.record_count <= LARGE_RECORD_COUNT_MAX:
-            async with self._large:
+            async with self._large_slots:
                 try:
                     records = await self._disk.run(
                         lambda: BatchRecords(batch.data, batch.header, size_bytes_max=LARGE_SIZE_BYTES_MAX)
@@ -224,7 +223,7 @@ class BatchChecks:
                     await use(records)
                     return
         probe("produce.huge_batch_checked")
-        async with self._huge:
+        async with self._huge_slot:
             records = await self._disk.run(lambda: BatchRecords(batch.data, batch.header))
             await use(records)
 
@@ -237,17 +236,17 @@ class BatchChecks:
             # Many consumers read only the first stream of a batch (docs/adr/0030).
             _replace_data(batch, await self._disk.run(records.as_one_stream))
 
-    def filtered(self, batch: IncomingBatch, rest: Prepare | None, header_filter: HeaderFilter) -> Prepare | None:
+    def filtered(self, batch: IncomingBatch, remaining: Prepare | None, header_filter: HeaderFilter) -> Prepare | None:
         """Add the filtering of headers to a check, whether or not records are validated."""
         if header_filter.exemption is not None and header_filter.exemption.search(batch.data):
-            return rest
-        if rest is None and self._is_unaffected(batch, header_filter):
+            return remaining
+        if remaining is None and self._is_unaffected(batch, header_filter):
             return None
 
         async def prepare() -> None:
-            if rest is not None:
-                await rest()
-            await self._decompressed(batch, partial(self._rewrite, batch, header_filter))
+            if remaining is not None:
+                await remaining()
+            await self._with_decompressed(batch, partial(self._rewrite, batch, header_filter))
 
         return prepare
 
@@ -270,7 +269,7 @@ class BatchChecks:
             _replace_data(batch, await self._disk.run(partial(with_records, batch.header, changed)))
 
     async def close(self) -> None:
-        """End what is under way; nobody is called any more."""
+        """Cancel the checks in progress, without calling their callbacks."""
         await self._scope.close()
 
 
@@ -278,18 +277,23 @@ def _replace_data(batch: IncomingBatch, data: bytes) -> None:
     batch.data, batch.header = data, validate_batch(data, size_bytes_max=BATCH_SIZE_BYTES_MAX)
 
 
-async def _outcome(prepare: Prepare) -> LogClusterError | None:
-    # An error that is kept in a variable here would hold this frame and be held by it, and the batch with them.
+async def _error_of(prepare: Prepare) -> LogClusterError | None:
+    # A separate function: an error in a variable of the caller would form a cycle with its frame, and keep the batch.
     try:
         await prepare()
     except LogClusterError as error:
         return error
-    except Exception as error:  # noqa: BLE001 - the others in the queue must not wait for ever
+    except Exception as error:  # noqa: BLE001 - after a bug, the other batches must still get a response
         return unexpected(error)
     return None
 
 
 def unexpected(error: Exception) -> LogClusterError:
-    """Log a bug; what the client is told of it."""
+    """Log a bug, and return the error for the client."""
     log.error("task_failed", task="produce", error=repr(error), exc_info=error)
     return UnknownServerError("unexpected error; see the broker's log for details")
+
+
+def client_error(error: Exception) -> LogClusterError:
+    """Return the error for the client, without a traceback that would keep its batch in memory."""
+    return error.with_traceback(None) if isinstance(error, LogClusterError) else unexpected(error)

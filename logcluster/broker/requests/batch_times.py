@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from logcluster.broker.replication.replica import Replica
+from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.model.errors import InvalidTimestamp
-from logcluster.record.header import BatchHeader, NewBatch
-from logcluster.record.timestamps import RecordTimes, check_times, correct_newest
+from logcluster.record.timestamps import check_times, correct_newest
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.event_log import get_logger
 from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
@@ -19,57 +19,40 @@ WARNING_INTERVAL_MS: Final = 600_000
 WARNINGS_PER_INTERVAL_MAX: Final = 20
 
 
-class AheadWarnings:
-    """Logs that a topic accepts timestamps far in the future, at most once per topic and interval."""
+class TimestampChecks:
+    """Applies the topics' limits on timestamps. Warns of those far in the future, once per topic and interval."""
 
     def __init__(self, clock: Clock) -> None:
         self._rate_limit = KeyedLogRateLimit(clock, WARNING_INTERVAL_MS, per_interval_max=WARNINGS_PER_INTERVAL_MAX)
 
-    def check(self, replica: Replica, timestamp_ms: int, now_ms: int) -> None:
-        """Call with the largest timestamp of a batch that is within the topic's limits."""
-        ahead_ms = timestamp_ms - now_ms
-        if ahead_ms > AHEAD_WARNING_MS and not replica.stamps_append_time and self._rate_limit.is_due(replica.topic):
+    def check(self, replica: Replica, batch: IncomingBatch, wall_ms: int) -> None:
+        """Check a batch, and correct the largest timestamp in its header. `LogAppendTime` topics accept any batch.
+
+        Raises:
+            InvalidTimestamp: a record is too old or too new.
+        """
+        if replica.stamps_append_time:
+            return
+        before_max_ms = replica.config.message_timestamp_before_max_ms
+        after_max_ms = replica.config.message_timestamp_after_max_ms
+        oldest_ms, newest_ms = batch.times
+        min_ms, max_ms = max(0, wall_ms - before_max_ms), wall_ms + after_max_ms
+        if oldest_ms < min_ms or newest_ms > max_ms:
+            try:
+                check_times(batch.times, wall_ms, before_max_ms, after_max_ms)  # accepts records without a timestamp
+            except InvalidTimestamp as error:
+                error.facts["timestamp_min_ms"], error.facts["timestamp_max_ms"] = min_ms, max_ms
+                raise
+        if newest_ms != batch.header.max_timestamp_ms:
+            batch.data, batch.header = correct_newest(batch.data, batch.header, batch.times)
+        if newest_ms - wall_ms > AHEAD_WARNING_MS and self._rate_limit.is_due(replica.topic):
             log.warning(
                 "timestamps_ahead",
                 partition=str(replica.topic_partition),
-                timestamp_ms=timestamp_ms,
-                ahead_ms=ahead_ms,
+                timestamp_ms=newest_ms,
+                ahead_ms=newest_ms - wall_ms,
                 hint=(
                     "check that the producer's clock is correct and that its timestamps are in milliseconds; "
                     "set message.timestamp.after.max.ms on the topic to reject such records"
                 ),
             )
-
-
-def plain_times(replica: Replica, now_ms: int) -> tuple[int, int]:
-    """The range of timestamps that need neither `settle_times` nor a warning, if the batch's header is right."""
-    config = replica.config
-    if replica.stamps_append_time:
-        return 0, -1  # none
-    oldest_ms = max(0, now_ms - config.message_timestamp_before_max_ms)
-    return oldest_ms, now_ms + min(config.message_timestamp_after_max_ms, AHEAD_WARNING_MS)
-
-
-def settle_times(
-    replica: Replica, batch: bytes | memoryview, header: BatchHeader, times: RecordTimes, now_ms: int
-) -> NewBatch:
-    """The batch as it may be appended: within the topic's limits, with its largest timestamp in the header.
-
-    A topic that stamps append time takes every batch as it is.
-
-    Raises:
-        InvalidTimestamp: a record is too old or too new; nothing was written.
-        InvalidProducerEpoch, OutOfOrderSequenceNumber: as `ProducerStates.check_append`, if it is.
-    """
-    if replica.stamps_append_time:
-        return batch, header
-    config = replica.config
-    try:
-        check_times(times, now_ms, config.message_timestamp_before_max_ms, config.message_timestamp_after_max_ms)
-    except InvalidTimestamp as error:
-        # Time has passed, or another clock decides: what was appended before is never refused definitely (P9).
-        if not replica.holds(header):
-            error.facts["timestamp_min_ms"] = max(0, now_ms - config.message_timestamp_before_max_ms)
-            error.facts["timestamp_max_ms"] = now_ms + config.message_timestamp_after_max_ms
-            raise
-    return correct_newest(batch, header, times)

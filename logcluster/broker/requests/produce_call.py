@@ -39,8 +39,8 @@ class IncomingBatch:
         data: released as soon as the batch is appended or refused.
         origin: see `BatchRecords`.
         leader_epoch: the epoch that the client expects, or None for any.
-        partition_count: the count by which the client has mapped the keys, or 0 if it does not say.
-        part: the listener's own part of the response.
+        partition_count: the count by which the client has mapped the keys, or 0 if it is not stated.
+        part: the listener's part of the response for this batch.
         records: typed records, which are packed into `data`.
         previous: the attempt that `attempt` continues, for clients that pipeline their first batches.
         keys: set if the topic requires keys.
@@ -108,45 +108,49 @@ class ProduceCall:
         "_on_transactional_error",
         "acks_all",
         "caller",
-        "count",
         "deadline_ms",
         "is_announced",
         "on_append",
         "on_end",
+        "pending_count",
         "size_bytes",
         "transactional_id",
+        "user",
     )
 
     def __init__(
         self,
         caller: Caller,
-        on_append: OnAppend | None,
-        on_error: OnError,
-        on_end: Callable[[], None],
+        *,
         acks_all: bool | None,
         deadline_ms: int,
         transactional_id: str,
         is_announced: bool,
-        error_counts: Counter[str],
+        on_append: OnAppend | None,
+        on_error: OnError,
+        on_end: Callable[[], None],
         on_transactional_error: Callable[[ProduceCall, IncomingBatch, LogClusterError], None] | None,
+        error_counts: Counter[str],
     ) -> None:
         self.caller = caller
-        self.on_append = on_append
-        self._on_error = on_error
-        self.on_end = on_end
+        self.user = "" if caller.is_node else caller.principal
+        """The user whose producer pool is charged; empty for a node."""
         self.acks_all = acks_all
         self.deadline_ms = deadline_ms
         self.transactional_id = transactional_id
         self.is_announced = is_announced
-        self._error_counts = error_counts
+        self.on_append = on_append
+        self._on_error = on_error
+        self.on_end = on_end
         self._on_transactional_error = on_transactional_error
-        self.count = 1
-        """The unsettled batches, plus one until the listener has passed on all of them."""
+        self._error_counts = error_counts
+        self.pending_count = 1
+        """The incomplete batches, plus one until the listener has submitted all of them."""
         self.size_bytes = 0
         """The size of the records, for quotas."""
 
     def refuse(self, batch: IncomingBatch, error: LogClusterError) -> None:
-        """Report the error of a batch, without settling it. Until the call ends, a later error can replace it."""
+        """Report the error of a batch, without completing it. Until the call ends, a later error can replace it."""
         self._error_counts[type(error).__name__] += 1
         self._on_error(batch, error)
         if self.transactional_id and self._on_transactional_error is not None:
@@ -154,14 +158,14 @@ class ProduceCall:
         batch.data = b""
 
     def fail(self, batch: IncomingBatch, error: LogClusterError) -> None:
-        """Settle a batch with an error."""
+        """Complete a batch with an error."""
         self.refuse(batch, error)
         self.end()
 
     def end(self) -> None:
-        """Settle one batch. The listener also calls this once, after its last batch."""
-        self.count -= 1
-        if not self.count:
+        """Complete one batch. The listener also calls this once, after its last batch."""
+        self.pending_count -= 1
+        if not self.pending_count:
             # The callback may hold the batches, which hold this call: a cycle would keep the request in memory.
             on_end, self.on_end = self.on_end, _do_nothing
             on_end()

@@ -88,7 +88,7 @@ class RefusalReporter:
             refused = RefusedBatch(topic, batch.topic_id, batch.partition, sequence, count, timestamp_ms)
         key = call, TransactionIdentity(call.transactional_id, producer_id, epoch)
         if key not in self._unsent:
-            call.count += 1
+            call.pending_count += 1
             self._unsent[key] = []
             self._scope.spawn(self._send(*key), name="report")
         self._unsent[key].append((batch, error, refused))

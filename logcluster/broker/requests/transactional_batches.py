@@ -94,7 +94,7 @@ class TransactionJoiner:
         if transactions.is_open(header.producer_id, header.producer_epoch):
             return False
         if transactions.must_ask(header):
-            return not leadership.replica.holds(header)
+            return leadership.replica.find_duplicate(header) is None
         if self._unasked is not None:
             probe("transactions.unasked.began")
             self._unasked.begins(leadership, transactional_id, header.producer_id, header.producer_epoch)

@@ -7,7 +7,7 @@ producer writes here. They expire early when together they exceed the pool's siz
 
 from __future__ import annotations
 
-from collections import Counter, OrderedDict
+from collections import Counter
 from typing import Final
 
 from logcluster.core.replication.producer_state import ProducerStates
@@ -22,8 +22,6 @@ RETRY_WINDOW_MS: Final = 60_000
 """A full partition keeps a producer for this long. It covers a failover and a client's request timeout."""
 KEPT_COUNT: Final = 100
 """The latest producers of a partition never expire early because of other users."""
-REFUSALS_MAX: Final = 10_000
-REFUSAL_MEMORY_MS: Final = 30_000
 
 
 class ProducerBudget:
@@ -35,36 +33,17 @@ class ProducerBudget:
         self._oldest_ms: int | None = None
         self._idle_ms: dict[str | None, int] = {}
         """The shortened expiration time of each user who is short of memory."""
-        self._refusals: OrderedDict[tuple[int, int, int], tuple[int, int]] = OrderedDict()
-        """The refused sequence and when to forget it, by replica, producer ID and epoch."""
 
-    def admit(self, user: str, states: ProducerStates, batch: tuple[int, int, int], now_ms: int, wall_ms: int) -> None:
-        """Count a producer that a partition does not know yet, or raise `Overloaded`.
-
-        Args:
-            batch: the producer ID, epoch and base sequence.
-        """
-        producer_id, epoch, sequence = batch
-        key = id(states), producer_id, epoch
-        refused_sequence, until_ms = self._refusals.get(key, (0, now_ms))
-        # ablation refused-producer-order: False
-        if now_ms < until_ms and sequence > refused_sequence:
-            # An unknown producer may start at any sequence, so this batch would leave a gap.
-            raise Overloaded("the producer's previous batch was refused because there are too many producers")
-        self._refusals.pop(key, None)
-        try:
-            if states.is_full:
-                _check_eviction(states, now_ms, wall_ms)
-                return
-            if self._pool.share_bytes < self._pool.bytes_max:  # without users, there is nobody to protect
+    def charge(self, user: str, states: ProducerStates, *, now_ms: int, wall_ms: int) -> None:
+        """Count a producer that a partition does not know yet, or raise `Overloaded`."""
+        if states.is_full:  # the new producer replaces another one, so the memory does not grow
+            _check_eviction(states, now_ms, wall_ms)
+            return
+        if self._pool.share_bytes < self._pool.bytes_max:  # without users, there is nobody to protect
+            try:
                 self._pool.check(user, ENTRY_BYTES)
-        except LimitExceeded as error:
-            self._refusals[key] = sequence, now_ms + REFUSAL_MEMORY_MS
-            if len(self._refusals) > REFUSALS_MAX:
-                self._refusals.popitem(last=False)
-            raise Overloaded(
-                error.message, hint=error.hint if states.is_full else "reuse producers, or raise the setting"
-            ) from None
+            except LimitExceeded as error:
+                raise Overloaded(error.message, hint="reuse producers, or raise the setting") from None
         self._account.add(user, ENTRY_BYTES)
 
     def sweep(self, states: ProducerStates, high_watermark: int, now_ms: int) -> None:
@@ -102,13 +81,13 @@ class ProducerBudget:
 
 
 def _check_eviction(states: ProducerStates, now_ms: int, wall_ms: int) -> None:
-    """Raise `LimitExceeded` if a new producer would evict one whose retry would then be stored twice."""
+    """Raise `Overloaded` if a new producer would evict one whose retry would then be stored twice."""
     _, entry = states.next_evicted() or (None, None)
     if entry is None or not entry.window or now_ms - entry.last_seen_ms >= RETRY_WINDOW_MS:
         return
     # A restart makes every producer seem active. Only its timestamps tell, until it writes again.
     if entry.user is not None or wall_ms - entry.batches[-1].timestamp_ms < RETRY_WINDOW_MS:
-        raise LimitExceeded(
+        raise Overloaded(
             f"the partition has had {len(states)} producers within {RETRY_WINDOW_MS // 1000} s, and can track no more",
             hint="reuse producers, or spread them over more partitions",
         )

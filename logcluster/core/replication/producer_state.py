@@ -109,6 +109,11 @@ class ProducerEntry:
         return list(map(ProducerBatch._make, _SNAPSHOT_BATCH.iter_unpack(self.window)))
 
     @property
+    def last_batch(self) -> ProducerBatch:
+        """The newest remembered batch, which must exist."""
+        return ProducerBatch._make(_SNAPSHOT_BATCH.unpack_from(self.window, _LAST_BATCH))
+
+    @property
     def last_offset(self) -> int:
         """The end of the newest batch, inclusive; -1 if there is none."""
         return _SNAPSHOT_BATCH.unpack_from(self.window, _LAST_BATCH)[3] if self.window else -1
@@ -177,7 +182,9 @@ class ProducerStates:
         """Whether a producer's sequence is unknown or may be reused, so that a missing batch can go unnoticed."""
         entry = self._entries.get(producer_id)
         # ablation kafka-first-gap-is-refused: first if entry is None: return False
-        return entry is None or not entry.window or entry.may_be_aborted(entry.batches[-1])
+        if entry is None or not entry.window:
+            return True
+        return entry.marker_number >= 0 and entry.may_be_aborted(entry.last_batch)
 
     def check_append(
         self, producer_id: int, producer_epoch: int, base_sequence: int, record_count: int
@@ -320,11 +327,11 @@ class ProducerStates:
         entry = self._entries[producer_id]
         entry.marker_number = max(entry.marker_number, number)
 
-    def set_users(self, users: dict[int, str]) -> None:
-        """Set the users of these producer IDs, as far as they are known."""
-        for producer_id, user in users.items():
-            if (entry := self._entries.get(producer_id)) is not None:
-                entry.user = sys.intern(user)
+    def set_user(self, producer_id: int, user: str) -> None:
+        """Set the user of a known producer, unless it has one."""
+        entry = self._entries.get(producer_id)
+        if entry is not None and entry.user is None:
+            entry.user = sys.intern(user)
 
     def _evict(self) -> None:
         if (evicted := self.next_evicted()) is not None:

@@ -27,8 +27,8 @@ READ = (errors.NotReady, errors.Overloaded, errors.CorruptLog, errors.OffsetNotA
 WRITE = (errors.NotReady, errors.Overloaded, errors.ShuttingDown, errors.RequestTimedOut)
 TEMPORARY = {
     (ProducerIdRequests, "take"): (errors.NotController,) * 4,
-    (ProduceHandler, "take"): WRITE,
     (FetchHandler, "_read_partition"): READ,
+    (ProduceHandler, "receive"): WRITE,
     (OffsetRequests, "find"): READ,
     **{
         (GroupRequests, method): COORDINATOR
@@ -137,7 +137,7 @@ def test_temporary_errors_do_not_reach_the_application(application, faults, kind
             assert commit not in faults
         faults[commit] = error()
         client.ask("commit", offsets=[[0, 1]])
-        assert not faults.keys() & {commit, (ProduceHandler, "take"), (GroupRequests, "fetch")}
+        assert not faults.keys() & {commit, (ProduceHandler, "receive"), (GroupRequests, "fetch")}
         if protocol == "classic":
             faults[heartbeat] = error()
             application.poll_until(lambda _: heartbeat not in faults)

@@ -27,7 +27,7 @@ def test_a_batch_in_doubt_is_stored_once_although_the_next_is_refused(cluster, m
     producer = Producer(settings | {"bootstrap.servers": cluster.kafka_bootstrap})
     producer.produce(topic, b"0", partition=0)
     assert producer.flush(60) == 0
-    take, when_committed = ProduceHandler.take, Leadership.when_committed
+    receive, when_committed = ProduceHandler.receive, Leadership.when_committed
 
     def hold_the_first(leadership, offset, deadline_ms, settle):
         if leadership.replica.topic != topic or held:
@@ -41,12 +41,12 @@ def test_a_batch_in_doubt_is_stored_once_although_the_next_is_refused(cluster, m
         if number == 2:
             arrived.release()
             raise refusal()
-        take(*arguments)
+        receive(*arguments)
         if number == 3:
             held[0](RequestTimedOut())
 
     monkeypatch.setattr(Leadership, "when_committed", hold_the_first)
-    monkeypatch.setattr(ProduceHandler, "take", refuse_the_second)
+    monkeypatch.setattr(ProduceHandler, "receive", refuse_the_second)
     for value in (b"1", b"2", b"3"):
         producer.produce(topic, value, partition=0)
         assert value == b"3" or arrived.acquire(timeout=60)

@@ -11,7 +11,9 @@ import pytest
 from support.broker.produce_broker import NOW_MS, Broker, batch
 
 from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.append_batcher import TOGETHER_SIZE_BYTES_MAX
+from logcluster.broker.requests.admission import WRITE_SIZE_BYTES_MAX
+from logcluster.broker.requests.batch_checks import BatchChecks
+from logcluster.broker.requests.batch_times import TimestampChecks
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.core.metadata.image import EMPTY
@@ -131,7 +133,7 @@ async def test_the_permission_of_a_batch_that_waits_for_validation_covers_no_lat
     async def never(*_):
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(ProduceHandler, "_check", lambda *_: never)
+    monkeypatch.setattr(BatchChecks, "begin", lambda *_: never)
     handler, refused = Broker(orders=ASYNC).handler, []
     call = handler.open(NOBODY, lambda _, error: refused.append(type(error)), lambda: None, acks_all=True)
     handler.append(call, [IncomingBatch("orders", 0, b"", batch(NOW_MS))])
@@ -185,7 +187,7 @@ async def test_who_waits_for_the_leader_only_is_not_refused_with_the_others() ->
 
 async def test_large_batches_are_written_one_by_one(appends: Appends) -> None:
     broker = Broker(orders=ASYNC)
-    large = build_batch([(NOW_MS, None, bytes(TOGETHER_SIZE_BYTES_MAX * 2 // 3), [])])
+    large = build_batch([(NOW_MS, None, bytes(WRITE_SIZE_BYTES_MAX * 2 // 3), [])])
     assert await produce_together(broker, large, large, batch(NOW_MS)) == [0, 1, 2]
     assert appends.sizes == [1, 2]
 
@@ -201,13 +203,12 @@ async def test_a_failed_write_is_told_to_all_whose_batches_were_in_it(monkeypatc
 
 
 async def test_a_bug_that_one_batch_meets_is_told_to_its_client_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    broker, seen = Broker(orders={**ASYNC, "cleanup.policy": "compact"}), list[object]()
-    keyed = build_batch([(NOW_MS, b"key", None, [])])
+    broker, seen = Broker(orders=ASYNC), list[object]()
 
     def fail_once(*arguments: Any) -> None:
         seen.append(arguments)
         if len(seen) == 1:
             raise ZeroDivisionError
 
-    monkeypatch.setattr("logcluster.broker.requests.append_batcher.check_keys", fail_once)
-    assert await produce_together(broker, keyed, keyed) == [UnknownServerError, 0]
+    monkeypatch.setattr(TimestampChecks, "check", fail_once)
+    assert await produce_together(broker, batch(NOW_MS), batch(NOW_MS)) == [UnknownServerError, 0]

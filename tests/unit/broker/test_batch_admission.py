@@ -18,8 +18,9 @@ from logcluster.api.kafka.errors import produce_error_code
 from logcluster.api.kafka.produce import ProduceRequests
 from logcluster.api.kafka.requests import Request
 from logcluster.api.kafka.sequence_gaps import SequenceGaps
-from logcluster.broker.queues.supervision.admission import Admission, Measured
+from logcluster.broker.queues.supervision.length_guard import LengthGuard, Measured
 from logcluster.broker.requests.access import Access
+from logcluster.broker.requests.batch_times import TimestampChecks
 from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.broker.requests.storage_quotas import StorageQuotas
@@ -84,7 +85,7 @@ class Leader(Broker):
 
     def limit_queue(self, limits, length, *, is_exact=True):
         replica = self.partition.replica
-        self.leadership.guard = Admission(replica, limits, measure=lambda: self.measured, load=lambda: None)
+        self.leadership.guard = LengthGuard(replica, limits, measure=lambda: self.measured, load=lambda: None)
         self.measured = Measured(Length(0, 0), replica.log.log_end_offset, is_exact=True)
         self.patch.setattr(self, "measured", self.measured._replace(length=length, is_exact=is_exact))
 
@@ -161,7 +162,7 @@ def paused(leader):
 
 
 def owner_of_full_queue(leader):
-    queue = SimpleNamespace(owner="ann", hindrance=errors.QueueFull)
+    queue = SimpleNamespace(owner="ann", blocker=errors.QueueFull)
     leader.patch.setattr(leader.leadership, "full_queues", (queue,))
 
 
@@ -247,7 +248,7 @@ NATIVE = {
     uploads_behind:      (errors.RemoteStorageUnavailable, OK,        SAME,  SAME,  OK,    SAME,  SAME,  GAP),
     disk_full:           (errors.DiskFull,                 OK,        SAME,  SAME,  OK,    SAME,  SAME,  GAP),
     under_min_isr:       (errors.NotEnoughReplicas,        OK,        SAME,  SAME,  OK,    SAME,  SAME,  GAP),
-    queue_loading:       (errors.LeaderNotAvailable,       OK,        SAME,  SAME,  GAP,   SAME,  SAME,  GAP),
+    queue_loading:       (errors.LeaderNotAvailable,       OK,        SAME,  SAME,  SAME,  SAME,  SAME,  GAP),
     queue_full:          (errors.QueueFull,                OK,        SAME,  SAME,  OK,    SAME,  SAME,  GAP),
     queue_too_small:     (errors.QueueFull,                OK,        GAP,   OK,    OK,    GAP,   GAP,   GAP),
 }
@@ -260,14 +261,14 @@ KAFKA = {
     keyless:             (errors.InvalidRecord,            OK,        RETRY, RETRY, RETRY, GAP,   GAP,   GAP),
     too_old:             (errors.InvalidTimestamp,         OK,        RETRY, RETRY, RETRY, GAP,   GAP,   GAP),
     producer_pool:       (errors.Overloaded,               OK,        RETRY, RETRY, RETRY, None,  None,  None),
-    read_only:           (errors.TopicReadOnly,            OK,        SAME,  RETRY, RETRY, SAME,  SAME,  GAP),
-    being_deleted:       (errors.LeaderNotAvailable,       OK,        SAME,  RETRY, RETRY, SAME,  SAME,  RETRY),
-    uploads_behind:      (errors.RemoteStorageUnavailable, OK,        SAME,  RETRY, RETRY, SAME,  SAME,  RETRY),
-    disk_full:           (errors.DiskFull,                 OK,        SAME,  RETRY, RETRY, SAME,  SAME,  RETRY),
-    under_min_isr:       (errors.NotEnoughReplicas,        OK,        SAME,  RETRY, RETRY, SAME,  SAME,  RETRY),
-    queue_loading:       (errors.LeaderNotAvailable,       OK,        SAME,  RETRY, RETRY, SAME,  SAME,  RETRY),
-    queue_full:          (errors.QueueFull,                OK,        SAME,  RETRY, RETRY, SAME,  SAME,  GAP),
-    queue_too_small:     (errors.QueueFull,                OK,        GAP,   RETRY, RETRY, GAP,   GAP,   GAP),
+    read_only:           (errors.TopicReadOnly,            OK,        RETRY, RETRY, RETRY, SAME,  SAME,  GAP),
+    being_deleted:       (errors.LeaderNotAvailable,       OK,        RETRY, RETRY, RETRY, SAME,  SAME,  RETRY),
+    uploads_behind:      (errors.RemoteStorageUnavailable, OK,        RETRY, RETRY, RETRY, SAME,  SAME,  RETRY),
+    disk_full:           (errors.DiskFull,                 OK,        RETRY, RETRY, RETRY, SAME,  SAME,  RETRY),
+    under_min_isr:       (errors.NotEnoughReplicas,        OK,        RETRY, RETRY, RETRY, SAME,  SAME,  RETRY),
+    queue_loading:       (errors.LeaderNotAvailable,       OK,        RETRY, RETRY, RETRY, SAME,  SAME,  RETRY),
+    queue_full:          (errors.QueueFull,                OK,        RETRY, RETRY, RETRY, SAME,  SAME,  GAP),
+    queue_too_small:     (errors.QueueFull,                OK,        RETRY, RETRY, RETRY, GAP,   GAP,   GAP),
 }
 # fmt: on
 ARRIVALS = "with", "next", "after"
@@ -355,3 +356,21 @@ async def test_a_refusal_is_void_once_another_leader_has_stored_the_batch(cause)
     leader.lead()
     leader.partition.producers.record(7, 1, 0, base_offset=-1, last_offset=-1, timestamp_ms=0, now_ms=0)
     assert await leader.send(Batch(1)) == [0]
+
+
+async def test_a_batch_that_was_not_written_takes_no_space_in_a_queue():
+    leader = Leader("native")
+    leader.limit_queue(LengthLimits(2, None), Length(0, 0))
+    with mock.patch.object(type(leader.partition.log), "append", side_effect=errors.CorruptLog):
+        assert await leader.send(Batch(0), Batch(1)) == [errors.NotLeaderOrFollower] * 2
+    assert await leader.send(Batch(0), Batch(1), Batch(2)) == [0, 1, errors.QueueFull]
+
+
+@pytest.mark.fails_without("refused-producer-order")
+async def test_a_new_limit_spares_duplicates_and_keeps_the_order():
+    leader = Leader("native")
+    with mock.patch.object(TimestampChecks, "check", side_effect=errors.Overloaded):
+        assert await leader.send(Batch(0)) == [errors.Overloaded]
+    assert await leader.send(Batch(1), Batch(0), Batch(1)) == [errors.Overloaded, 0, 1]
+    with mock.patch.object(TimestampChecks, "check", side_effect=errors.Overloaded):
+        assert await leader.send(Batch(1), Batch(2)) == [1, errors.Overloaded]

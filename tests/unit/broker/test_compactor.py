@@ -11,13 +11,11 @@ import pytest
 
 from logcluster.broker.replication.compactor import Compactor, CompactorSettings
 from logcluster.broker.replication.holds import DeletionHolds
-from logcluster.broker.requests.batch_keys import check_keys
 from logcluster.config import load
 from logcluster.core.metadata.config_keys import DAY_MS
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.disk_space_level import DiskSpaceLevel
-from logcluster.model.errors import InvalidRecord
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.record.batch import decode_records, iterate_headers, read_header, stamp
 from logcluster.record.builder import build_batch
@@ -294,20 +292,11 @@ async def test_what_is_left_of_a_pass_can_be_seen() -> None:
     assert host.compactor.remaining_bytes == 0
 
 
-def test_a_compacted_topic_takes_no_record_without_a_key_unless_it_has_it_already() -> None:
-    def replica(*, holds: bool) -> Any:
-        return SimpleNamespace(topic="profiles", holds=lambda _: holds)
-
-    def check(batch: bytes, *, holds: bool) -> None:
-        keys = KeyWatch()
-        assert check_at_once(batch, read_header(batch), keys) is not None
-        check_keys(replica(holds=holds), read_header(batch), keys)
-
-    mixed = build_batch([(1, b"key", b"v", []), (1, None, b"v", [])])
-    with pytest.raises(InvalidRecord, match="without a key"):
-        check(mixed, holds=False)
-    check(mixed, holds=True)
-    check(build_batch([(1, b"key", b"v", []), (1, b"", None, [])]), holds=False)
+@pytest.mark.parametrize("key", [None, b""])
+def test_an_empty_key_counts_as_a_key(key: bytes | None) -> None:
+    batch, keys = build_batch([(1, b"key", b"v", []), (1, key, None, [])]), KeyWatch()
+    assert check_at_once(batch, read_header(batch), keys) is not None
+    assert keys.has_keyless == (key is None)
 
 
 async def test_a_backup_learns_of_a_pass_from_its_start_also_when_settings_change() -> None:

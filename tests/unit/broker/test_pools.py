@@ -60,7 +60,7 @@ async def test_batches_that_wait_for_validation_leave_room_for_another_user():
     checks = BatchChecks(disk=Mock(), turns=Mock(), is_deep=True)
 
     def add(user):
-        checks.later(Mock(), asyncio.Event().wait, Mock(), size_bytes=25, user=user, waiting_size_bytes_max=100)
+        checks.defer(Mock(), asyncio.Event().wait, Mock(), size_bytes=25, user=user, waiting_size_bytes_max=100)
 
     for _ in range(3):
         add("first")

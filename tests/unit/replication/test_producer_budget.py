@@ -40,8 +40,8 @@ class Broker:
             self.budget.end_sweep(now_ms)
         return [one for one, _ in self.states.entries()]
 
-    def admit(self, sequence=0, epoch=0, now_ms=0):
-        self.budget.admit("ann", self.states, (99, epoch, sequence), now_ms, wall_ms=now_ms + self.started_ms)
+    def charge(self, now_ms=0):
+        self.budget.charge("ann", self.states, now_ms=now_ms, wall_ms=now_ms + self.started_ms)
 
 
 def test_the_size_of_an_entry_is_realistic():
@@ -77,18 +77,7 @@ def test_a_follower_keeps_the_latest_producers_of_each_partition():
     broker = Broker()
     broker.write(None, range(KEPT_COUNT + 5))
     assert broker.sweep(LATER_MS) == list(range(5, KEPT_COUNT + 5))
-    broker.admit()
-
-
-@pytest.mark.fails_without("refused-producer-order")
-@pytest.mark.parametrize("retry", [{"sequence": 5}, {"epoch": 1}, {"sequence": 6, "now_ms": LATER_MS}])
-def test_a_batch_cannot_overtake_a_refused_one(retry):
-    broker = Broker()
-    for sequence, change in ((5, 8), (6, -8), (7, 0)):
-        broker.pool.add("ann", change * ENTRY_BYTES)
-        with pytest.raises(Overloaded):
-            broker.admit(sequence)
-    broker.admit(**retry)
+    broker.charge()
 
 
 @pytest.mark.parametrize("options", [{"has_users": False}, {"producers_max": 20}])
@@ -96,7 +85,7 @@ def test_nobody_is_refused_without_users_or_if_the_state_does_not_grow(options):
     broker = Broker(**options)
     broker.write("ann", range(20))
     broker.sweep(0)
-    broker.admit(now_ms=RETRY_WINDOW_MS)
+    broker.charge(now_ms=RETRY_WINDOW_MS)
 
 
 @pytest.mark.parametrize("user", ["ann", None])
@@ -104,17 +93,15 @@ def test_a_full_partition_refuses_a_new_producer_instead_of_forgetting_one_that_
     broker = Broker(has_users=False, producers_max=20)
     broker.write(user, range(20))
     with pytest.raises(Overloaded, match="20 producers within 60 s"):
-        broker.admit(now_ms=RETRY_WINDOW_MS - 1)
-    with pytest.raises(Overloaded, match="previous batch"):
-        broker.admit(sequence=1, now_ms=RETRY_WINDOW_MS)
-    broker.admit(now_ms=RETRY_WINDOW_MS)
+        broker.charge(now_ms=RETRY_WINDOW_MS - 1)
+    broker.charge(now_ms=RETRY_WINDOW_MS)
 
 
 def test_producers_that_a_restart_has_loaded_do_not_keep_new_ones_out():
     broker = Broker(has_users=False, producers_max=20)
     broker.write(None, range(20))
     broker.started_ms = RETRY_WINDOW_MS
-    broker.admit()
+    broker.charge()
 
 
 @pytest.mark.parametrize(("leader_id", "count"), [(None, 9), (0, 0)])

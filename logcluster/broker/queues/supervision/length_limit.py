@@ -22,7 +22,7 @@ from logcluster.broker.queues.reading import (
     read_tail,
     retry_pause_ms,
 )
-from logcluster.broker.queues.supervision.admission import Measured
+from logcluster.broker.queues.supervision.length_guard import Measured
 from logcluster.broker.queues.window import Portion
 from logcluster.core.queues.length_limits import Length, LengthLimits, RecordSizes
 from logcluster.core.queues.queue_partition import QueuePartitionState

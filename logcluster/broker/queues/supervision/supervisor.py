@@ -7,8 +7,8 @@ from typing import Final, Protocol
 
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
-from logcluster.broker.queues.supervision.admission import Admission, Measured
 from logcluster.broker.queues.supervision.deletion import FinishedDeletion
+from logcluster.broker.queues.supervision.length_guard import LengthGuard, Measured
 from logcluster.broker.queues.supervision.length_limit import LengthLimit
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.replica import Replica
@@ -48,10 +48,10 @@ class Supervisor:
     """
 
     __slots__ = (
-        "_admission",
         "_finished_offset",
         "_host",
         "_is_over",
+        "_length_guard",
         "_queue",
         "config",
         "deletion",
@@ -71,9 +71,11 @@ class Supervisor:
         """The queue has no ready record below this offset."""
         self._is_over = False
         leadership.machines.append(self)
-        self._admission: Admission | None = None
+        self._length_guard: LengthGuard | None = None
         if config.rejects_overflow:
-            leadership.guard = self._admission = Admission(replica, self._limits, measure=self._measure, load=self.load)
+            leadership.guard = self._length_guard = LengthGuard(
+                replica, self._limits, measure=self._measure, load=self.load
+            )
         if (queue := host.queues.loaded(config.queue_group, leadership)) is not None:
             self.on_open(queue)
             queue.look_again()
@@ -98,7 +100,7 @@ class Supervisor:
         self._is_over = True
         if self in self.leadership.machines:
             self.leadership.machines.remove(self)
-        self.leadership.guard = self._admission = None
+        self.leadership.guard = self._length_guard = None
         if self.deletion is not None:
             self.deletion.end()
         if self._queue is not None and self._queue.limit is not None:
@@ -147,7 +149,7 @@ class Supervisor:
         if queue is not None and queue.is_over:
             queue = self._queue = None
         if not self._is_over:
-            self.leadership.guard = queue.budget if queue and queue.budget.reached_limit else self._admission
+            self.leadership.guard = queue.budget if queue and queue.budget.reached_limit else self._length_guard
         if queue is not None and queue.core is not None:
             if self.must_load:
                 queues.keep_awake(self.config.queue_group)

@@ -8,13 +8,12 @@ from types import SimpleNamespace
 import pytest
 
 from logcluster.api.kafka.errors import POLICY_VIOLATION, error_code
-from logcluster.broker.queues.supervision.admission import Admission, Measured
-from logcluster.broker.replication.ports import Appended
+from logcluster.broker.queues.supervision.length_guard import LengthGuard, Measured
 from logcluster.core.queues import length_limits
 from logcluster.core.queues.deliveries import Settlement
 from logcluster.core.queues.length_limits import EMPTY, Length, LengthLimits, RecordSizes
 from logcluster.core.queues.queue_partition import QueuePartitionState
-from logcluster.model.errors import DiskFull, QueueFull
+from logcluster.model.errors import LogClusterError, QueueFull
 from logcluster.model.queues import QueuePolicy, StoredQueue
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
@@ -69,7 +68,7 @@ def test_the_excess_covers_both_limits():
 
 
 class Leader:
-    """An `Admission` on a log that commits nothing by itself."""
+    """A `LengthGuard` on a log that commits nothing by itself."""
 
     def __init__(self, count_max=None, size_bytes_max=None, *, end_offset=0):
         self.log = SimpleNamespace(log_end_offset=end_offset)
@@ -78,27 +77,29 @@ class Leader:
         )
         self.measured = Measured(EMPTY, 0, is_exact=not end_offset)
         self.loads = []
-        self.admission = Admission(
+        self.guard = LengthGuard(
             replica,
             LengthLimits(count_max, size_bytes_max),
             measure=lambda: self.measured,
             load=lambda: self.loads.append(1),
         )
 
-    def write(self, batches):
-        written = []
-        for _, header in batches:
-            written.append(Appended(self.log.log_end_offset, self.log.log_end_offset + header.record_count, -1, False))
-            self.log.log_end_offset += header.record_count
-        return written
-
     def append(self, *batches):
-        return [type(outcome).__name__ for outcome in self.admission.append(batches, self.write)]
+        """Reserve space for each batch, and then write those that fit together."""
+        outcomes, end_offset = [], self.log.log_end_offset
+        for one in batches:
+            try:
+                self.guard.reserve(one)
+            except LogClusterError as error:
+                outcomes.append(type(error).__name__)
+            else:
+                outcomes.append("Appended")
+                end_offset += one[1].record_count
+        self.log.log_end_offset = end_offset
+        return outcomes
 
 
-def batch(*sizes, sequence=None, **options):
-    if sequence is not None:
-        options |= {"producer_id": 7, "producer_epoch": 0, "base_sequence": sequence}
+def batch(*sizes, **options):
     data = build_batch([(1, b"key", bytes(size), []) for size in sizes], **options)
     return data, read_header(data)
 
@@ -106,7 +107,7 @@ def batch(*sizes, sequence=None, **options):
 def test_a_batch_is_admitted_whole_below_the_limit_and_counts_once():
     leader = Leader(3)
     assert leader.append(batch(1, 1), batch(1, 1), batch(1)) == ["Appended", "Appended", "QueueFull"]
-    assert isinstance(leader.admission.hindrance(), QueueFull)
+    assert isinstance(leader.guard.blocker(), QueueFull)
     leader.measured = Measured(Length(0, 0), 2, is_exact=True)
     assert leader.append(batch(1), batch(1)) == ["Appended", "QueueFull"]
 
@@ -117,28 +118,12 @@ def test_a_single_record_must_fit_with_its_uncompressed_value():
     assert leader.append(large, batch(1_000), batch(1), batch(0)) == ["QueueFull", "Appended", "QueueFull", "Appended"]
 
 
-def test_a_refusal_leaves_no_gap_in_a_producers_sequence():
-    outcomes = Leader(None, 10).append(batch(11, sequence=0), batch(1, sequence=1), batch(1))
-    assert outcomes == ["QueueFull", "OutOfOrderSequenceNumber", "Appended"]
-
-
-def test_a_batch_that_was_not_written_does_not_count():
-    def fail(_batches):
-        raise DiskFull
-
-    leader = Leader(1)
-    with pytest.raises(DiskFull):
-        leader.admission.append([batch(1)], fail)
-    assert leader.append(batch(1)) == ["Appended"]
-
-
-def test_an_unloaded_queue_admits_what_certainly_fits_and_has_the_rest_retried_in_order():
+def test_an_unloaded_queue_admits_what_certainly_fits_and_has_the_rest_retried():
     leader = Leader(3, end_offset=2)
-    assert leader.append(batch(1), batch(1, sequence=0)) == ["Appended", "LeaderNotAvailable"]
+    assert leader.append(batch(1), batch(1)) == ["Appended", "LeaderNotAvailable"]
     assert leader.loads
     leader.measured = Measured(EMPTY, 2, is_exact=True)
-    assert leader.append(batch(1, sequence=1)) == ["OutOfOrderSequenceNumber"]
-    assert leader.append(batch(1, sequence=0), batch(1, sequence=1), batch(1)) == ["Appended", "Appended", "QueueFull"]
+    assert leader.append(batch(1), batch(1), batch(1)) == ["Appended", "Appended", "QueueFull"]
 
 
 def test_an_unloaded_queue_of_unknown_size_refuses_for_good_only_what_can_never_fit():

@@ -363,5 +363,5 @@ def test_a_broker_that_fails_over_a_request_is_found(monkeypatch: pytest.MonkeyP
     def fail(*_args: object, **_kwargs: object) -> None:
         raise ZeroDivisionError("planted")
 
-    monkeypatch.setattr(ProduceHandler, "take", fail)
+    monkeypatch.setattr(ProduceHandler, "receive", fail)
     assert names(run(ONLY_HOSTILE)) == {"garbage-broke-server", "internal-error"}
