@@ -35,9 +35,9 @@ from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
 from logcluster.wire.status import error_detail
 
 Context = Any
-"""`grpc.aio.ServicerContext`, or the lane's equivalent, which also says how much its clients accept."""
+"""`grpc.aio.ServicerContext`, or the lane's equivalent, which also has its clients' default response size."""
 PART_ENVELOPE_SIZE_BYTES: Final = 8
-"""Around one partition's part of an answer: its tag and length."""
+"""The protobuf tag and length around one partition's part of a response."""
 NO_REPLICA: Final = -1
 
 _IS_ACKS_ALL: Final = {
@@ -75,7 +75,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
 
     @answered_directly_by("produce_directly")
     async def Produce(self, request: pb.ProduceRequest, context: Context) -> pb.ProduceResponse:  # noqa: N802
-        """Append record batches; one answer per partition, in the order of the request.
+        """Append record batches; the response has one part per partition, in the order of the request.
 
         Raises:
             InvalidRequiredAcks: the acks value is unknown; nothing was done.
@@ -89,7 +89,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
     async def start_produce(
         self, request: pb.ProduceRequest, caller: Caller
     ) -> tuple[Awaitable[pb.ProduceResponse], int]:
-        """As `Produce`, but returns once the batches are in order, with the future response and the throttle time."""
+        """As `Produce`, but returns once the batches are queued, with the future response and the throttle time."""
         future: asyncio.Future[pb.ProduceResponse] = asyncio.get_running_loop().create_future()
 
         def answer(response: pb.ProduceResponse) -> None:
@@ -102,7 +102,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
                 await self._turns.next()
             self._produce.append(call, _batches(request.partitions[start : start + PARTITIONS_PER_TURN], response))
         if self._quotas is not None and self._quotas.is_on:
-            self._measure(self._quotas, request, call, response)
+            self._throttle(self._quotas, request, call, response)
         throttle_ms = response.throttle_ms
         call.end()
         return future, throttle_ms
@@ -110,29 +110,29 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
     def produce_directly(
         self, request: pb.ProduceRequest, caller: Caller, answer: Callable[[pb.ProduceResponse], None]
     ) -> None:
-        """As `Produce`, for a carrier that needs no task per call, and a request that is quick to parse."""
-        items = request.partitions[:]  # a list is iterated faster
+        """As `Produce`, for a transport that needs no task per call, and a request that is quick to parse."""
+        items = request.partitions[:]
         if len(items) > DIRECT_PARTS_MAX:
             raise TooLargeForOneTurn
         call, response = self._open(request, items, caller, answer)
         self._produce.append(call, _batches(items, response))
         if self._quotas is not None and self._quotas.is_on:
-            self._measure(self._quotas, request, call, response)
+            self._throttle(self._quotas, request, call, response)
         call.end()
 
     @staticmethod
-    def _measure(
+    def _throttle(
         quotas: Quotas,
         request: pb.ProduceRequest,
         call: ProduceCall,
         response: pb.ProduceResponse,
     ) -> None:
-        """Say how long the client is to wait after so many records; if it would not, let the answer wait."""
+        """Set the throttle time. Delay the response instead if the client does not throttle itself."""
         throttle_ms = quotas.produced(call.caller, call.size_bytes)
         if throttle_ms:
             response.throttle_ms = throttle_ms
             if not request.slows_down:
-                call.on_end = partial(_answer_late, quotas, call.deadline_ms, response, call.on_end)
+                call.on_end = partial(_respond_after_throttle, quotas, call.deadline_ms, response, call.on_end)
 
     def _open(
         self, request: pb.ProduceRequest, items: Sized, caller: Caller, answer: Callable[[pb.ProduceResponse], None]
@@ -162,7 +162,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
         return pb.FetchResponse(partitions=parts, throttle_ms=throttle_ms)
 
     async def fetch_encoded(self, request: pb.FetchRequest, context: Context) -> bytes:
-        """As `Fetch`, for a carrier that takes the answer's bytes: records are copied once. Cancellation: atomic."""
+        """As `Fetch`, but returns the encoded response, so that records are copied once. Cancellation: atomic."""
         parts, throttle_ms = await self.fetch_parts(request, context, self.encode_fetched)
         return join_answer(parts, throttle_ms)
 
@@ -248,7 +248,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
                 found = await self._offsets.find(
                     caller,
                     item,
-                    _wanted(item),
+                    _offset_query(item),
                     leader_epoch=item.leader_epoch if item.HasField("leader_epoch") else None,
                     is_committed_only=is_committed_only,
                     probes=probes,
@@ -268,7 +268,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
     async def GetEpochEndOffsets(  # noqa: N802
         self, request: pb.GetEpochEndOffsetsRequest, context: Context
     ) -> pb.GetEpochEndOffsetsResponse:
-        """Where leader epochs end on this leader (KIP-320); errors are per partition. Cancellation: atomic."""
+        """Return the end offsets of leader epochs (KIP-320); errors are per partition. Cancellation: atomic."""
         caller = caller_of(context)
         response = pb.GetEpochEndOffsetsResponse()
         check_partition_count(request.partitions)
@@ -288,7 +288,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
     async def InitProducerId(  # noqa: N802
         self, request: pb.InitProducerIdRequest, context: Context
     ) -> pb.InitProducerIdResponse:
-        """Give a new producer id.
+        """Allocate a producer ID.
 
         Raises:
             UnsupportedVersion: a transactional id was given.
@@ -309,19 +309,19 @@ async def _fetch_within_quota(
     if throttle_ms:
         return [], throttle_ms
 
-    async def weigh(fetched: FetchedPartition) -> tuple[tuple[Part, int], int]:
-        """Note how much of the part counts, since it may be left out of the answer."""
+    async def write_and_measure(fetched: FetchedPartition) -> tuple[tuple[Part, int], int]:
+        """Return the part with its size for the quota, which counts only if the response includes it."""
         batches_size_bytes = len(fetched.batches)
         part, size_bytes = await write(fetched)
         counted = 0 if is_internal(fetched.topic) else size_bytes if fetched.records else batches_size_bytes
         return (part, counted), size_bytes
 
-    parts = await fetch(weigh, size_bytes_max=size_bytes_max, wait_ms_max=wait_ms_max)
+    parts = await fetch(write_and_measure, size_bytes_max=size_bytes_max, wait_ms_max=wait_ms_max)
     return [part for part, _ in parts], quotas.fetched(caller, sum(counted for _, counted in parts))
 
 
 def serve_fetch_encoded(servicer: DataServicer, lane: LaneServer) -> None:
-    """Let the lane send answers as they were read, instead of what the generated code has registered for it."""
+    """Replace the lane's generated Fetch handler by `fetch_encoded`."""
     handler: Any = grpc.unary_unary_rpc_method_handler(
         servicer.fetch_encoded, request_deserializer=pb.FetchRequest.FromString
     )
@@ -334,7 +334,7 @@ def _is_read_committed(isolation: int) -> bool:
     return isolation == pb.ISOLATION_READ_COMMITTED
 
 
-def _wanted(item: pb.ListOffsetsPartition) -> Position | int:
+def _offset_query(item: pb.ListOffsetsPartition) -> Position | int:
     if item.WhichOneof("query") == "timestamp_ms":
         return item.timestamp_ms
     position = _POSITIONS.get(item.position)
@@ -373,8 +373,10 @@ def _batches(items: list[pb.PartitionProduce], response: pb.ProduceResponse) -> 
     return batches
 
 
-def _answer_late(quotas: Quotas, deadline_ms: int, response: pb.ProduceResponse, answer: Callable[[], None]) -> None:
-    """Answer when the client may send again, or before it gives up."""
+def _respond_after_throttle(
+    quotas: Quotas, deadline_ms: int, response: pb.ProduceResponse, answer: Callable[[], None]
+) -> None:
+    """Respond after the throttle time, or shortly before the deadline."""
     hold_ms = quotas.hold_ms(response.throttle_ms, deadline_ms)
     response.throttle_ms -= hold_ms
     asyncio.get_running_loop().call_later(hold_ms / 1000, answer)
@@ -390,7 +392,7 @@ def _refuse(batch: IncomingBatch, error: LogClusterError) -> None:
 
 
 def set_error(answer: pb.PartitionAck | pb.PartitionFetch | pb.PartitionOffset, error: LogClusterError) -> None:
-    """Put an error, and who leads as far as the error knows, into a partition's answer."""
+    """Put an error into a partition's response, with the current leader if the error names it."""
     answer.error.CopyFrom(error_detail(error))
     leader_id = error.facts.get("leader_id")
     leader_epoch = error.facts.get("leader_epoch")

@@ -40,13 +40,13 @@ from logcluster.runtime.step_runner import run_in_turns
 ACKS_ALL: Final = -1
 ACKS_LEADER: Final = 1
 ACKS_NONE: Final = 0
-WITHOUT_ANNOUNCEMENT: Final = 12
+IMPLICIT_ADD_PARTITIONS_VERSION: Final = 12
 """From this version on a partition becomes part of a transaction by its first batch (KIP-890)."""
 MAGIC: Final = 2
-"""Of the only message format that is taken."""
+"""The only supported message format."""
 _BATCH_START: Final = Struct(">qiib")
-"""Base offset, size of what follows, leader epoch, magic."""
-_BATCH_SIZE_FROM: Final = 12
+"""Base offset, batch length, leader epoch, magic."""
+_LOG_OVERHEAD_BYTES: Final = 12
 
 
 class ProduceRequests:
@@ -58,81 +58,85 @@ class ProduceRequests:
         self._brokers = brokers
 
     def served(self) -> tuple[Served, ...]:
-        """What is answered here."""
+        """Return the APIs that this class handles."""
         return (Served(PRODUCE, direct=self.produce),)
 
     def produce(self, request: Request, answer: Callable[[Answer], None]) -> Handler | None:
-        """Append the batches, and answer when they are where the client wants them.
+        """Append the batches, and respond when they have the requested acknowledgements.
 
         Raises:
-            FrameError: the request cannot be read.
+            FrameError: the request is malformed.
         """
-        reading = read_produce(request, self._brokers.topic_name)
-        asked = run_one(reading)
-        if asked is None:
-            return partial(self._produce_in_turns, reading)
+        decoding = read_produce(request, self._brokers.topic_name)
+        decoded = run_one(decoding)
+        if decoded is None:
+            return partial(self._produce_in_turns, decoding)
         failures: list[Failure] = []
-        call = self._open(request, asked, failures, partial(self._answer, request, asked, failures, answer))
-        self._append(request, asked, call, asked.batches)
+        call = self._open(request, decoded, failures, partial(self._answer, request, decoded, failures, answer))
+        self._append(request, decoded, call, decoded.batches)
         call.end()
         return None
 
     def _answer(
-        self, request: Request, asked: ProduceRequest, failures: list[Failure], answer: Callable[[Answer], None]
+        self, request: Request, decoded: ProduceRequest, failures: list[Failure], answer: Callable[[Answer], None]
     ) -> None:
         answer(
-            _failed_silently(asked) if asked.acks == ACKS_NONE else (run_all(self._write(request, asked, failures)),)
+            _hang_up_if_failed(decoded)
+            if decoded.acks == ACKS_NONE
+            else (run_all(self._write(request, decoded, failures)),)
         )
 
-    async def _produce_in_turns(self, reading: Steps[ProduceRequest], request: Request) -> Answer:
-        """As `produce`, for very many partitions."""
-        asked = await run_in_turns(reading, request.turns)
+    async def _produce_in_turns(self, decoding: Steps[ProduceRequest], request: Request) -> Answer:
+        """As `produce`, over several turns, for a request with many partitions."""
+        decoded = await run_in_turns(decoding, request.turns)
         failures: list[Failure] = []
-        settled = asyncio.Event()
-        call = self._open(request, asked, failures, settled.set)
-        for start in range(0, len(asked.batches), PARTITIONS_PER_TURN):
-            batches = asked.batches[start : start + PARTITIONS_PER_TURN]
-            self._append(request, asked, call, batches)
+        completed = asyncio.Event()
+        call = self._open(request, decoded, failures, completed.set)
+        for start in range(0, len(decoded.batches), PARTITIONS_PER_TURN):
+            batches = decoded.batches[start : start + PARTITIONS_PER_TURN]
+            self._append(request, decoded, call, batches)
             if len(batches) == PARTITIONS_PER_TURN:
                 request.turns.spend(STEP_COST)
                 await request.turns.next()
         call.end()
-        await settled.wait()
-        if asked.acks == ACKS_NONE:
-            return _failed_silently(asked)
-        return (await run_in_turns(self._write(request, asked, failures), request.turns),)
+        await completed.wait()
+        if decoded.acks == ACKS_NONE:
+            return _hang_up_if_failed(decoded)
+        return (await run_in_turns(self._write(request, decoded, failures), request.turns),)
 
     def _open(
-        self, request: Request, asked: ProduceRequest, failures: list[Failure], on_end: Callable[[], None]
+        self, request: Request, decoded: ProduceRequest, failures: list[Failure], on_end: Callable[[], None]
     ) -> ProduceCall:
         # acks=1 is the default of several clients, so only a topic's setting shows that somebody accepts a loss.
-        topic_decides = asked.acks == ACKS_LEADER and not asked.transactional_id
+        topic_decides = decoded.acks == ACKS_LEADER and not decoded.transactional_id
         return self._produce.open(
             request.caller,
-            partial(self._report, request.presence, request.version, failures),
+            partial(self._record_error, request.presence, request.version, failures),
             on_end,
-            acks_all=None if topic_decides else asked.acks != ACKS_NONE,
-            timeout_ms=max(asked.timeout_ms, 0),
-            transactional_id=asked.transactional_id,
-            is_announced=request.version < WITHOUT_ANNOUNCEMENT,
+            acks_all=None if topic_decides else decoded.acks != ACKS_NONE,
+            timeout_ms=max(decoded.timeout_ms, 0),
+            transactional_id=decoded.transactional_id,
+            is_announced=request.version < IMPLICIT_ADD_PARTITIONS_VERSION,
         )
 
-    def _append(self, request: Request, asked: ProduceRequest, call: ProduceCall, batches: list[IncomingBatch]) -> None:
+    def _append(
+        self, request: Request, decoded: ProduceRequest, call: ProduceCall, batches: list[IncomingBatch]
+    ) -> None:
         if request.presence is not None:
             request.presence.gaps.note_batches(batches)
         if request.over_quota is not None:
             # Clients retry this code; Kafka never returns THROTTLING_QUOTA_EXCEEDED for Produce.
             _refuse(call, batches, NotEnoughReplicas(request.over_quota.message))
-        elif not ACKS_ALL <= asked.acks <= ACKS_LEADER:
-            _refuse(call, batches, InvalidRequiredAcks(acks=asked.acks))
+        elif not ACKS_ALL <= decoded.acks <= ACKS_LEADER:
+            _refuse(call, batches, InvalidRequiredAcks(acks=decoded.acks))
         else:
-            if asked.has_unknown_topic:
+            if decoded.has_unknown_topic:
                 message = "unknown topic id; the topic does not exist, or this broker has not learned of it yet"
                 _refuse(call, [batch for batch in batches if not batch.topic], UnknownTopicId(message))
                 batches = [batch for batch in batches if batch.topic]
             self._produce.append(call, batches, _restate)
 
-    def _report(
+    def _record_error(
         self,
         presence: Presence | None,
         version: int,
@@ -151,14 +155,14 @@ class ProduceRequests:
         if presence is not None:
             code = presence.gaps.code_for((batch.topic_id or batch.topic, batch.partition), code)
         if batch.topic_id and isinstance(error, TopicAuthorizationFailed):
-            message = message_without_name(error, AclOperation.WRITE)  # it may know only the id
-        culprits = record_errors(batch.data, error, self._turns) if batch.data else []
-        batch.part = Failure(code, message, leader_of(error), culprits)
+            message = message_without_name(error, AclOperation.WRITE)  # the client may know only the ID
+        invalid_records = record_errors(batch.data, error, self._turns) if batch.data else []
+        batch.part = Failure(code, message, leader_of(error), invalid_records)
         failures.append(batch.part)
 
-    def _write(self, request: Request, asked: ProduceRequest, failures: list[Failure]) -> Steps[bytes]:
+    def _write(self, request: Request, decoded: ProduceRequest, failures: list[Failure]) -> Steps[bytes]:
         leaders = self._brokers.seen_by(request.caller).leaders(failures) if failures else ()
-        return write_produced(asked.topics, request.version, leaders, request.throttle_ms)
+        return write_produced(decoded.topics, request.version, leaders, request.throttle_ms)
 
 
 def _refuse(call: ProduceCall, batches: list[IncomingBatch], error: LogClusterError) -> None:
@@ -175,14 +179,14 @@ def _restate(batch: IncomingBatch, error: LogClusterError) -> LogClusterError:
         return InvalidRecord(
             f"Produce requests may only contain record batches with magic version {MAGIC}, not {magic}"
         )
-    if size_bytes + _BATCH_SIZE_FROM < len(batch.data):
+    if size_bytes + _LOG_OVERHEAD_BYTES < len(batch.data):
         return InvalidRecord("Produce requests may only contain one record batch per partition")
     return error
 
 
-def _failed_silently(asked: ProduceRequest) -> HangUp | None:
-    """Without acks there is no answer; the end of the connection says that something was not written."""
-    for batch in asked.batches:
+def _hang_up_if_failed(decoded: ProduceRequest) -> HangUp | None:
+    """With `acks=0` there is no response, so a failure closes the connection."""
+    for batch in decoded.batches:
         if batch.part is not None:
             where = f"{batch.topic}-{batch.partition}"
             return HangUp(f"a Produce request with acks=0 failed for {where}: {batch.part.message}")

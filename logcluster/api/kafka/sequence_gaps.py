@@ -4,7 +4,8 @@ They must not get `OUT_OF_ORDER_SEQUENCE_NUMBER`. librdkafka answers that error 
 batch, of any partition, has an unknown outcome. It then sends that batch with new numbers, and it is stored twice.
 
 They must not be appended either, although a partition accepts any sequence from a producer that it does not know.
-librdkafka takes their success as proof that the refused batch is stored, and reports it as delivered.
+librdkafka takes their success as proof that the refused batch is stored, and reports it as delivered. `Admission.admit`
+refuses them, but only the connection sees every refusal: some occur before the partition has a leader here.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from logcluster.model.errors import NotEnoughReplicas, OutOfOrderSequenceNumber
 from logcluster.model.limits import PRODUCER_BATCHES_REMEMBERED, SEQUENCE_MAX
 
 PARTITIONS_MAX: Final = 10_000
-_NUMBERS: Final = Struct(">43xqhii")
+_HEADER_FIELDS: Final = Struct(">43xqhii")
 """The producer ID, epoch, base sequence and record count in a batch header."""
 
 
@@ -42,7 +43,7 @@ class SequenceGaps:
         latest = self._latest
         for batch in batches:
             try:
-                producer_id, epoch, sequence, count = _NUMBERS.unpack_from(batch.data)
+                producer_id, epoch, sequence, count = _HEADER_FIELDS.unpack_from(batch.data)
             except struct_error:
                 continue
             if producer_id >= 0:

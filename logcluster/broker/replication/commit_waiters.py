@@ -16,7 +16,7 @@ from logcluster.model.errors import LogClusterError, RequestTimedOut
 from logcluster.model.probes import probe
 
 Notify = Callable[[LogClusterError | None], None]
-"""Told once: None when committed, otherwise why that is unknown. Called while the watermark moves; must not wait."""
+"""Called once: with None after the commit, or with an error if the outcome is unknown. Must not block."""
 
 
 Waiter = tuple[int, int, Notify]
@@ -35,7 +35,7 @@ class CommitWaiters:
         return len(self.queue)
 
     def add(self, next_offset: int, deadline_ms: int, notify: Notify) -> None:
-        """Call `notify` when all below `next_offset` is committed, at the latest at `deadline_ms` (monotonic)."""
+        """Call `notify` when the high watermark reaches `next_offset`, or fail it at `deadline_ms` (monotonic)."""
         queue, waiter = self.queue, (next_offset, deadline_ms, notify)
         if not queue or queue[-1][0] <= next_offset:
             queue.append(waiter)
@@ -43,19 +43,20 @@ class CommitWaiters:
             insort(queue, waiter, key=itemgetter(0))
 
     def complete_to(self, high_watermark: int) -> None:
-        """Everything below `high_watermark` is committed."""
+        """Complete the waiters that the high watermark has reached."""
         queue = self.queue
         while queue and queue[0][0] <= high_watermark:
-            queue.popleft()[2](None)
+            _, _, notify = queue.popleft()
+            notify(None)
 
     def fail_all(self, error: LogClusterError) -> None:
-        """Nobody will know here whether the records get committed."""
+        """Fail every waiter with its own copy of an indefinite error."""
         queue, self.queue = self.queue, deque()
         for _, _, notify in queue:
             notify(type(error)(error.message, hint=error.hint, **error.facts))
 
     def expire(self, now_ms: int, *, topic: str, partition: int) -> bool:
-        """Fail who waited until its deadline; returns whether anybody still waits."""
+        """Fail the waiters whose deadline has passed. Returns whether any remain."""
         late = [notify for _, deadline_ms, notify in self.queue if deadline_ms <= now_ms]
         if late:
             probe("produce.timed_out_before_commit")

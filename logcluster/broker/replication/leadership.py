@@ -56,7 +56,7 @@ from logcluster.runtime.wakeups import Signal
 
 START_COMMIT_TIMEOUT_MS: Final = 10_000
 DELETION_TIMEOUT_MS: Final = 8_000
-"""Less than a client waits, so that it learns which replicas are missing."""
+"""Shorter than a client's timeout, so that it learns which replicas are missing."""
 
 
 class Leadership(Role[int]):
@@ -67,9 +67,9 @@ class Leadership(Role[int]):
     """
 
     __slots__ = (
+        "_deletion_progress",
+        "_disk_full_level",
         "_host",
-        "_refusing_level",
-        "_start_committed",
         "full_queues",
         "guard",
         "is_being_deleted",
@@ -90,7 +90,7 @@ class Leadership(Role[int]):
         self._host = host
         self.replica = replica
         # ablation reserve-from-internal-topics: len(DiskSpaceLevel) if replica.is_internal else DiskSpaceLevel.FULL
-        self._refusing_level = DiskSpaceLevel.EXHAUSTED if replica.is_internal else DiskSpaceLevel.FULL
+        self._disk_full_level = DiskSpaceLevel.EXHAUSTED if replica.is_internal else DiskSpaceLevel.FULL
         self.is_over = False
         self.waiters = CommitWaiters()
         self.subscriptions: dict[int, FollowerSubscription] = {}
@@ -99,12 +99,12 @@ class Leadership(Role[int]):
         self.guard: AppendGuard | None = None
         self.full_queues: tuple[FullQueue, ...] = ()
         self.is_being_deleted = False
-        """A deletion relies on the queue's being empty or unused, so it takes no record and no worker."""
+        """The queue is being deleted because it is empty or unused, so it must accept no record and no worker."""
         self.tier: LeaderTier | None = None
-        self._start_committed: Signal | None = None
+        self._deletion_progress: Signal | None = None
         self.transactions = LedTransactions(self)
         failpoint("replication.lead.before_epoch")
-        # Even though nothing is written yet, so that a follower that saw a later epoch finds where to cut.
+        # Record the epoch before any write, so that a follower that saw a later epoch finds where to truncate.
         replica.log.assign_leader_epoch(registration.leader_epoch)
         failpoint("replication.lead.after_epoch")
         replica.log.append_times.complete(replica.log.log_end_offset, stamp_ms(replica.clock))
@@ -117,33 +117,33 @@ class Leadership(Role[int]):
             now_ms=replica.clock.monotonic_ms(),
         )
 
-    # -- life ----------------------------------------------------------------------------------------------------
+    # -- lifecycle -----------------------------------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Serve: commit what is replicated already, sync what is not."""
+        """Start leading: schedule a flush of unsynced records, and commit those that are already replicated."""
         if self.replica.log.is_dirty:
             self.replica.mark_dirty()
         if len(self.waiters):
             self._host.watch_waiters(self)
         self.recheck(self.replica.clock.monotonic_ms())
-        self._refuse_under_min()
+        self._fail_waiters_if_under_min_isr()
 
     def on_metadata(self, registration: PartitionRegistration) -> None:
-        """Committed metadata of the same leader epoch, perhaps with another in-sync set."""
+        """Apply committed metadata of the same leader epoch, in which the in-sync set may have changed."""
         move = self.state.move
         if self.state.on_metadata(registration, self.replica.clock.monotonic_ms()):
-            self._committed()
+            self._on_high_watermark()
         self._wake_deletions()
         if self.state.move != move:
             for subscription in self.subscriptions.values():
                 subscription.on_move()
-        self._refuse_under_min()
+        self._fail_waiters_if_under_min_isr()
 
     def end(self, successor: Role[int | None], error: LogClusterError | None = None) -> None:
-        """Tell everybody who waits.
+        """End the subscriptions, the waiting requests and the state machines.
 
-        The waiters go on to a leadership of a later epoch: their records are still in the log. Under another leader
-        they may yet survive, so that their outcome is unknown, and no definite refusal (P9).
+        If this broker also leads the next epoch, the waiting requests move to it, because their records are still in
+        the log. Under another leader, the records may or may not survive, so the error is not definite (P9).
         """
         self.is_over = True
         self._wake_deletions()
@@ -226,13 +226,16 @@ class Leadership(Role[int]):
         *,
         defers_send: bool = False,
     ) -> list[Appended]:
-        """Stamp batches that may be appended, write them together, and offer them to the followers.
+        """Assign offsets to admitted batches, append them in one write, and notify the followers' subscriptions.
 
         Args:
-            markers: the contents of the batches by producer ID, if they end transactions.
-            defers_send: more will follow soon, and followers may get both together.
+            markers: the control record of each batch by producer ID, if the batches end transactions.
+            defers_send: more batches will follow soon, so the followers may wait for them.
 
-        Raises: as `append`, for the log's own reasons.
+        Raises:
+            DiskFull, LeaderNotAvailable: see `_raise_disk_full`; nothing was written.
+            NotLeaderOrFollower: the log is damaged; nothing was written.
+            StorageFailure: the disk failed; the outcome is unknown and the log directory stops.
         """
         replica, state = self.replica, self.state
         log, clock = replica.log, replica.clock
@@ -277,13 +280,13 @@ class Leadership(Role[int]):
         if not replica.is_dirty:
             replica.mark_dirty()
         if not replica.is_synced_before_report and state.on_local_report(next_offset, now_ms):
-            self._committed()
+            self._on_high_watermark()
         return appended
 
     def append_restored(self, data: bytes, headers: Sequence[BatchHeader]) -> None:
-        """Append checked batches of this leader epoch at their own offsets. Their producers are recorded, not judged.
+        """Append batches from a backup or a standby's source at their own offsets, without checking their sequences.
 
-        Raises: as `append` with `acks_all`, for the log's own reasons.
+        Raises: as `_reserve_disk_space`, `LeaderState.check_can_commit` and `write_all`.
         """
         replica, state = self.replica, self.state
         log, clock = replica.log, replica.clock
@@ -301,12 +304,12 @@ class Leadership(Role[int]):
         if not replica.is_dirty:
             replica.mark_dirty()
         if not replica.is_synced_before_report and state.on_local_report(log.log_end_offset, clock.monotonic_ms()):
-            self._committed()
+            self._on_high_watermark()
 
     def _raise_append_error(self, error: LogClusterError) -> NoReturn:
         """Raise the client's error for a failed append. After `DiskFull` or `CorruptLog`, nothing was written."""
         if isinstance(error, DiskFull):
-            self._refuse_full()  # another process has used the reserved space
+            self._raise_disk_full()  # another process has used the reserved space
         if isinstance(error, CorruptLog):
             probe("produce.refused_by_damage_just_found")
             raise NotLeaderOrFollower(
@@ -315,16 +318,16 @@ class Leadership(Role[int]):
         raise error
 
     def _reserve_disk_space(self, size_bytes: int) -> None:
-        """Account for an append. Raises as `LeaderTier.check_room` and `_refuse_full`."""
+        """Account for an append. Raises as `LeaderTier.check_room` and `_raise_disk_full`."""
         if self.tier is not None:
             self.tier.check_room()
         space = self.replica.space
         # ablation reserve-for-others: False
-        if space is not None and space.take(size_bytes) >= self._refusing_level:
-            self._refuse_full()
+        if space is not None and space.take(size_bytes) >= self._disk_full_level:
+            self._raise_disk_full()
 
     def check_room_for_state(self) -> None:
-        """Refuse what a client would add to an internal topic, while there is still room for deletions and queries.
+        """Refuse a client's new state for an internal topic, to keep disk space for deletions and queries.
 
         Raises:
             DiskFull: this disk, or those of too many followers, are `CRITICAL`.
@@ -336,12 +339,12 @@ class Leadership(Role[int]):
         if self.state.has_follower_low_on_space():
             self.state.check_members_not_full()
 
-    def _refuse_full(self) -> NoReturn:
-        """There is no room here for the partition's records.
+    def _raise_disk_full(self) -> NoReturn:
+        """Raise the error for a full local disk.
 
         Raises:
-            LeaderNotAvailable: another replica has room, and is about to lead.
-            DiskFull: there is nobody else.
+            LeaderNotAvailable: another replica has space, and is about to become the leader.
+            DiskFull: no other replica can take over.
         """
         space = self.replica.space
         error = disk_full([self.leader_id], lacks_inodes=space is not None and space.lacks_inodes)
@@ -354,10 +357,10 @@ class Leadership(Role[int]):
         raise error
 
     def delete_records(self, before_offset: int | None) -> int:
-        """Hide everything below `before_offset` (None: the last stable offset); returns the new log start offset.
+        """Delete the records below `before_offset`, by default the last stable offset. Returns the new start offset.
 
         Raises:
-            OffsetOutOfRange: beyond the high watermark.
+            OffsetOutOfRange: the offset is beyond the high watermark.
             ConcurrentTransactions: it would delete records of an open transaction (P5).
         """
         replica = self.replica
@@ -385,7 +388,7 @@ class Leadership(Role[int]):
         return replica.start_offset
 
     def announce_log_start(self) -> None:
-        """Tell the followers that the local log starts later."""
+        """Send the new log start offset to the followers."""
         for subscription in self.subscriptions.values():
             subscription.on_append()
 
@@ -398,7 +401,7 @@ class Leadership(Role[int]):
         replica = self.replica
         # ablation tiering-deletion-committed: 0
         offset = replica.hidden_offset
-        signal = self._start_committed = self._start_committed or Signal()
+        signal = self._deletion_progress = self._deletion_progress or Signal()
         await signal.until(lambda: self.is_over or replica.remote.start_offset >= offset, timeout_ms)
         if replica.remote.start_offset < offset:
             error = Disconnected if self.is_over else RequestTimedOut
@@ -417,7 +420,7 @@ class Leadership(Role[int]):
                 subscription.on_deletion()
         # A replica that is elected later has the start of a tiered partition from the metadata.
         lacking = partial(state.replicas_lacking_deletion, offset, includes_eligible=not self.replica.is_tiered)
-        signal = self._start_committed = self._start_committed or Signal()
+        signal = self._deletion_progress = self._deletion_progress or Signal()
         await signal.until(lambda: self.is_over or not lacking(), DELETION_TIMEOUT_MS)
         if self.is_over:
             raise Disconnected("the leader changed before the deletion was replicated")
@@ -432,17 +435,17 @@ class Leadership(Role[int]):
         self._wake_deletions()
 
     def _wake_deletions(self) -> None:
-        if self._start_committed is not None:
-            self._start_committed.notify()
+        if self._deletion_progress is not None:
+            self._deletion_progress.notify()
 
     # -- committing ----------------------------------------------------------------------------------------------
 
     def when_committed(self, next_offset: int, deadline_ms: int, notify: Notify) -> bool:
-        """Call `notify` when everything below `next_offset` is committed; False, and no call, when it is already.
+        """Call `notify` when the high watermark reaches `next_offset`. If it already has, only return False.
 
         Args:
             deadline_ms: on the monotonic clock.
-            notify: told None, or an indefinite error: `RequestTimedOut`, `NotEnoughReplicasAfterAppend`,
+            notify: receives None, or an indefinite error: `RequestTimedOut`, `NotEnoughReplicasAfterAppend`,
                 `Disconnected` (the leader changed) or `StorageFailure`. The record stays in the log.
         """
         if next_offset <= self.replica.high_watermark:
@@ -453,11 +456,11 @@ class Leadership(Role[int]):
         return True
 
     def expire_waiters(self, now_ms: int) -> bool:
-        """Fail who waited too long; returns whether anybody still waits."""
+        """Fail the requests whose deadline has passed. Returns whether any are still waiting."""
         return self.waiters.expire(now_ms, topic=self.replica.topic, partition=self.replica.index)
 
-    def _committed(self) -> None:
-        """The high watermark moved: complete who waited for it, in the order of offsets."""
+    def _on_high_watermark(self) -> None:
+        """Publish a new high watermark, and complete the requests below it in offset order."""
         high_watermark = self.state.high_watermark
         self.replica.commit_to(high_watermark)
         self.waiters.complete_to(high_watermark)
@@ -466,8 +469,8 @@ class Leadership(Role[int]):
         for machine in self.machines:
             machine.on_high_watermark(high_watermark)
 
-    def _refuse_under_min(self) -> None:
-        """Nothing more is committed while too few replicas are in sync: nobody waits in vain."""
+    def _fail_waiters_if_under_min_isr(self) -> None:
+        """Fail the waiting requests if too few replicas are in sync, because nothing can be committed then."""
         # ablation min-insync-replicas: False
         if self.state.is_under_min and len(self.waiters):
             probe("produce.not_enough_replicas_after_append")
@@ -475,31 +478,31 @@ class Leadership(Role[int]):
             self.waiters.fail_all(NotEnoughReplicasAfterAppend(in_sync_replicas=self.state.in_sync_replicas))
 
     def recheck(self, now_ms: int) -> None:
-        """Time passed, or a setting changed: a laggard may be waited for no longer."""
+        """Recompute the high watermark after time has passed or a setting has changed."""
         if self.state.recheck(now_ms):
-            self._committed()
+            self._on_high_watermark()
 
     def on_flushed(self) -> None:
-        """This broker's own copy may count for more."""
+        """Count the newly flushed records as this replica's progress, with `flush.mode=sync`."""
         replica = self.replica
         if replica.is_synced_before_report and self.state.on_local_report(
             replica.log.flushed_offset, replica.clock.monotonic_ms()
         ):
-            self._committed()
+            self._on_high_watermark()
 
     def on_config(self) -> None:
-        """Take over `min.insync.replicas`, and what counts as held."""
+        """Apply changes of `min.insync.replicas` and `flush.mode`."""
         state, now_ms = self.state, self.replica.clock.monotonic_ms()
         state.min_in_sync_replicas = self.replica.config.min_insync_replicas
         if state.on_local_report(self.replica.reported_offset, now_ms) or state.recheck(now_ms):
-            self._committed()
+            self._on_high_watermark()
 
     def on_isr_committed(self) -> None:
-        """The state took over a committed in-sync set that an answer of the controller told of."""
+        """Act on an in-sync set that the controller has confirmed, and that `state` has already applied."""
         if self.state.high_watermark > self.replica.high_watermark:
-            self._committed()
+            self._on_high_watermark()
         self._wake_deletions()
-        self._refuse_under_min()
+        self._fail_waiters_if_under_min_isr()
 
     # -- followers -----------------------------------------------------------------------------------------------
 
@@ -512,14 +515,14 @@ class Leadership(Role[int]):
         log_start_offset: int,
         now_ms: int | None = None,
     ) -> None:
-        """A subscribed follower says how far it is."""
+        """Record a follower's progress, which may advance the high watermark or expand the in-sync set."""
         state = self.state
         if now_ms is None:
             now_ms = self.replica.clock.monotonic_ms()
         if state.on_replica_report(
             follower_id, broker_epoch, reported_offset, log_end_offset, log_start_offset, now_ms
         ):
-            self._committed()
+            self._on_high_watermark()
         if state.has_out_of_sync_replicas and state.can_expand_isr():
             self._host.request_isr_change(self)
 
@@ -531,7 +534,7 @@ class Leadership(Role[int]):
             self._host.request_isr_change(self)
 
     def on_replica_disk_space(self, follower_id: int, room: DiskSpaceLevel) -> None:
-        """A follower said what its disk has room for."""
+        """Record the free disk space that a follower has reported."""
         state, is_internal = self.state, self.replica.is_internal
         room = room.for_topic(is_internal=is_internal)
         if not is_internal or room is not DiskSpaceLevel.PLENTY or state.has_follower_low_on_space():
@@ -539,11 +542,11 @@ class Leadership(Role[int]):
             self._host.request_isr_change(self)
 
     def on_held_back(self) -> None:
-        """A follower takes no data, and there is some: it is not in sync any more."""
+        """A follower accepts no data although there is more, so it may have to leave the in-sync set."""
         self._host.request_isr_change(self)
 
     def on_replica_unsubscribed(self, follower_id: int) -> None:
-        """The subscription of a follower ended."""
+        """A follower's subscription has ended."""
         self.state.on_replica_unsubscribed(follower_id, self.replica.clock.monotonic_ms())
 
     # -- self-check ----------------------------------------------------------------------------------------------
@@ -553,5 +556,5 @@ class Leadership(Role[int]):
         self.state.check()
 
     def describe(self) -> str:
-        """For transcripts."""
+        """Return one line for the simulator's transcripts."""
         return self.state.describe()

@@ -68,28 +68,28 @@ class Partition:
 
     @property
     def leadership(self) -> Leadership | None:
-        """The role, for those who have something else to do when it is another one."""
+        """The current role if this broker is the leader, otherwise None."""
         role = self.role
         return role if isinstance(role, Leadership) else None
 
     @property
     def leader(self) -> LeaderState | None:
-        """What the leader knows, for those who only look on."""
+        """The leader's state, for reading only; None in another role."""
         role = self.role
         return role.state if isinstance(role, Leadership) else None
 
     @property
     def follower(self) -> FollowerState | None:
-        """What the follower knows, for those who only look on."""
+        """The follower's state, for reading only; None in another role."""
         role = self.role
         return role.state if isinstance(role, Following) else None
 
     def require_leader(self, leader_epoch: int | None = None) -> Leadership:
-        """The leadership, if this broker leads in exactly the epoch the caller believes in (None: any).
+        """Return the leadership, if this broker leads in the given epoch. None accepts any epoch.
 
         Raises:
-            NotLeaderOrFollower: it does not lead; facts name who does, as far as known.
-            FencedLeaderEpoch, UnknownLeaderEpoch: the caller's epoch is older, or newer than known here.
+            NotLeaderOrFollower: this broker is not the leader. The facts name the leader, if it is known.
+            FencedLeaderEpoch, UnknownLeaderEpoch: the caller's epoch is older or newer than this broker's.
         """
         role = self.role
         if not isinstance(role, Leadership):
@@ -108,7 +108,7 @@ class Partition:
     # -- roles ---------------------------------------------------------------------------------------------------
 
     def _change_role(self, role: Role[int | None], error: LogClusterError | None = None) -> None:
-        """End the role there is and begin another one; whoever waits to read looks again."""
+        """End the current role, begin the new one, and wake the waiting readers."""
         before, self.role = self.role, role
         before.end(role, error)
         role.begin()
@@ -118,7 +118,7 @@ class Partition:
         """Become, or stay, the leader.
 
         Raises:
-            StorageFailure: the log has failed; the role stays what it was.
+            StorageFailure: the log has failed; the role does not change.
         """
         role = self.role
         if isinstance(role, Leadership) and role.leader_epoch == registration.leader_epoch:
@@ -150,40 +150,40 @@ class Partition:
         return following
 
     def stand_by(self, leader_id: int | None = None, leader_epoch: int | None = None) -> None:
-        """Give up any role: nobody leads, or this replica is not wanted any more."""
+        """Neither lead nor follow, because the partition has no leader or this replica is being removed."""
         self._change_role(Role(leader_id, leader_epoch))
 
     def fail(self, error: LogClusterError) -> None:
-        """The log is unusable: nobody is acknowledged any more; the outcome of what waits is unknown."""
+        """End the role because the log is unusable. Waiting requests fail with `error`, and an unknown outcome."""
         self._change_role(Role(self.role.leader_id, None), error)
 
     def attach(self, begin: BeginMachine) -> None:
-        """Have a state machine begin with every leadership here, the present one included; it ends with it."""
+        """Start a state machine for the current leadership, if any, and for every later one. Each ends with it."""
         self._begin_machines[begin] = None
         role = self.role
         if isinstance(role, Leadership):
             role.machines.append(begin(role))
 
     def detach(self, begin: BeginMachine) -> None:
-        """Begin no more of them; the one there is goes on until its leadership ends."""
+        """Undo `attach`. A running state machine continues until its leadership ends."""
         self._begin_machines.pop(begin, None)
 
-    # -- the rest ------------------------------------------------------------------------------------------------
+    # -- settings and checks -------------------------------------------------------------------------------------
 
     def set_config(self, config: TopicConfig) -> None:
-        """Take over the topic's settings."""
+        """Apply the topic's settings."""
         self.replica.set_config(config)
         self.role.on_config()
 
     def check(self) -> None:
-        """Check role, log and producers.
+        """Check the invariants of the role and the producer state.
 
         Raises:
-            InvariantViolation: something that must hold does not.
+            InvariantViolation: an invariant does not hold.
         """
         self.producers.check()
         self.role.check()
 
     def describe(self) -> str:
-        """One line for transcripts."""
+        """Return one line for the simulator's transcripts."""
         return f"{self.topic_partition} {self.role.describe()} {self.producers.describe()}"

@@ -35,7 +35,7 @@ class Replica:
     """The state of a hosted partition that outlives role changes.
 
     Args:
-        on_dirty: called when there is something to flush.
+        on_dirty: called when the log needs a flush.
     """
 
     __slots__ = (
@@ -85,10 +85,10 @@ class Replica:
         self.high_watermark = min(max(log.high_watermark, log.log_start_offset), log.log_end_offset)
         self.readers: dict[asyncio.Future[None], None] = {}
         self.stable_readers: dict[asyncio.Future[None], None] = {}
-        """Who waits for more below the last stable offset."""
+        """The `read_committed` readers, which wait for the last stable offset to advance."""
         self.is_dirty = False
         self.initial_end_offset = log.log_end_offset
-        """Where the log ended when this broker began to host it."""
+        """The log end offset when this broker began to host the partition."""
         self.is_copying = False
         """Whether a move is adding this replica, and it has not reached the leader's log end yet."""
         self.appended_record_count = self.appended_size_bytes = 0
@@ -116,7 +116,7 @@ class Replica:
 
     @property
     def reported_offset(self) -> int:
-        """What this replica counts as held: the flushed offset with `flush.mode=sync`, else the log end."""
+        """The offset that counts towards a commit: the flushed offset with `flush.mode=sync`, else the log end."""
         return self.log.flushed_offset if self.is_synced_before_report else self.log.log_end_offset
 
     @property
@@ -132,7 +132,7 @@ class Replica:
         return self.config.remote_storage_enable or self.remote.has_records
 
     def set_remote(self, remote: RemoteLog) -> None:
-        """Learn a committed state. The controller's responses and the metadata may arrive in either order."""
+        """Merge a committed state. The controller's responses and the metadata may arrive in either order."""
         self.remote = self.remote.merge(remote)
         self.hide_below(self.remote.start_offset)
 
@@ -142,7 +142,7 @@ class Replica:
     def contradicts_remote(self) -> bool:
         """Whether this log lacks, or differs from, the last record that the remote log covers.
 
-        That takes an unclean election, or the loss of unsynced records on all replicas.
+        This happens only after an unclean election, or the loss of unsynced records on all replicas.
         """
         remote, log = self.remote, self.log
         if log.log_end_offset < remote.covered_offset:
@@ -152,7 +152,7 @@ class Replica:
         return log.leader_epochs.epoch_at(remote.end_offset - 1) != remote.last_leader_epoch
 
     def set_config(self, config: TopicConfig) -> None:
-        """Take over the topic's settings; a changed flush mode counts from the next report on."""
+        """Apply the topic's settings. A new flush mode takes effect with the next report."""
         self.config = config
         # ablation fsync-before-ack: False
         self.is_synced_before_report = config.flush_mode == "sync"
@@ -172,12 +172,12 @@ class Replica:
             raise read_only_error(self.topic, self.config.standby_source)
 
     def mark_dirty(self) -> None:
-        """There is something to flush."""
+        """Schedule a flush."""
         self.is_dirty = True
         self._on_dirty()
 
     def commit_to(self, high_watermark: int) -> None:
-        """Everything below `high_watermark` is committed: readers have more to read."""
+        """Set the high watermark, and wake the readers that have new records."""
         stable_offset = self.last_stable_offset if self.stable_readers else 0
         transactions = self.producers.transactions
         if transactions.last_marker_offset >= self.high_watermark:
@@ -191,14 +191,14 @@ class Replica:
 
     @property
     def last_stable_offset(self) -> int:
-        """Everything below it is committed, and belongs to no transaction that may still end in either way."""
+        """The high watermark, or the first offset of the oldest transaction that is not complete below it."""
         transactions = self.producers.transactions
         if transactions.last_marker_offset < 0 and not transactions.open:
             return self.high_watermark
         return max(transactions.last_stable_offset(self.high_watermark), self.log.log_start_offset)
 
     def wake_readers(self) -> None:
-        """Let whoever waits for records look again."""
+        """Wake all waiting readers."""
         self.readers = _wake(self.readers)
         self.stable_readers = _wake(self.stable_readers)
 
@@ -220,7 +220,7 @@ class Replica:
         return Appended(original.base_offset, original.last_offset + 1, append_time_ms, is_duplicate=True)
 
     def record_producers(self, data: bytes, headers: Iterable[BatchHeader], now_ms: int) -> int:
-        """Remember who wrote these batches, which their leader has judged. Returns the number of records."""
+        """Add batches that a leader has admitted to the producer state. Returns the number of records."""
         position = record_count = 0
         for header in headers:
             # ablation producer-state-on-followers: False
@@ -245,7 +245,7 @@ class Replica:
         return record_count
 
     def _on_roll(self, base_offset: int) -> None:
-        """A segment begins: remember the producers up to here, so that a restart replays little."""
+        """Snapshot the producer state at the start of a segment, so that a restart replays only later batches."""
         self.log.write_producer_snapshot(base_offset, self.producers.encode_snapshot(base_offset))
 
     def ensure_producer_snapshot(self, offset: int) -> None:
@@ -254,7 +254,7 @@ class Replica:
         if snapshot is None or snapshot[0] != offset:
             self.log.write_producer_snapshot(offset, self.producers.below(offset).encode_snapshot(offset))
 
-    # -- cutting -------------------------------------------------------------------------------------------------
+    # -- truncation ----------------------------------------------------------------------------------------------
 
     def begin_truncation(self, offset: int) -> Truncation | None:
         """As `PartitionLog.begin_truncation`. Its thread also reads the producer state, which can take seconds."""
@@ -266,12 +266,12 @@ class Replica:
         return truncation
 
     def complete_truncation(self, truncation: Truncation) -> int:
-        """Cut the log's state, and everything derived from it, as its files were cut; returns the new log end.
+        """Apply a truncation of the files to the log and all derived state. Returns the new log end offset.
 
         Raises: as `PartitionLog.complete_truncation`.
         """
         if self.is_dirty:
-            self._on_dirty()  # the flusher has passed the log over, and a refused truncation syncs nothing
+            self._on_dirty()  # the flusher has skipped the log, and a refused truncation syncs nothing
         log_end_offset = self.log.complete_truncation(truncation)
         self.high_watermark = min(max(self.high_watermark, self.log.log_start_offset), log_end_offset)
         self.log.high_watermark = self.high_watermark
@@ -286,10 +286,10 @@ class Replica:
             self.producers.load_snapshot(truncation.producers, now_ms=self.clock.monotonic_ms())
         return log_end_offset
 
-    # -- the end -------------------------------------------------------------------------------------------------
+    # -- closing -------------------------------------------------------------------------------------------------
 
     def close(self, *, clean: bool) -> None:
-        """Close the log; after a clean close the producer snapshot covers all of a large one. Blocks on the disk.
+        """Close the log. A clean close of a large log first writes a producer snapshot. Blocks on the disk.
 
         Raises:
             StorageFailure: the disk failed.
@@ -303,7 +303,7 @@ class Replica:
 
 
 def _wake(readers: dict[asyncio.Future[None], None]) -> dict[asyncio.Future[None], None]:
-    """Let these look again; returns who waits now."""
+    """Wake the readers, and return an empty set to replace them."""
     for future in readers:
         if not future.done():
             future.set_result(None)

@@ -28,12 +28,17 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.storage.log import PartitionLog
 
 REPORT_TIMEOUT_MS_MIN: Final = 1_000
-_NUMBERS: Final = Struct(">27xq8xqhii")
+_HEADER_FIELDS: Final = Struct(">27xq8xqhii")
 """The base timestamp, producer ID, epoch, base sequence and record count of a batch, which may be invalid."""
 _ALREADY_ENDED: Final = (errors.InvalidProducerEpoch, errors.ProducerFenced, errors.TransactionAborted)
-_MAY_LAST: Final = (errors.UnknownTopicOrPartition, errors.UnknownTopicId, errors.StorageQuotaExceeded)
+_PERSISTENT_ERRORS: Final = (errors.UnknownTopicOrPartition, errors.UnknownTopicId, errors.StorageQuotaExceeded)
 """Retriable errors that some clients give up on."""
-_MAY_PASS: Final = (*_MAY_LAST, errors.OutOfOrderSequenceNumber, errors.UnknownProducerId, errors.DiskFull)
+_RESENT_ERRORS: Final = (
+    *_PERSISTENT_ERRORS,
+    errors.OutOfOrderSequenceNumber,
+    errors.UnknownProducerId,
+    errors.DiskFull,
+)
 """Errors after which some clients send the batch again."""
 
 _Refused = tuple[IncomingBatch, LogClusterError, RefusedBatch | None]
@@ -65,11 +70,11 @@ class RefusalReporter:
         await self._scope.close()
 
     def note(self, call: ProduceCall, batch: IncomingBatch, error: LogClusterError) -> None:
-        """A batch of a transactional request has failed. Those of one turn of the event loop share a report."""
-        if (error.retriable and not isinstance(error, _MAY_LAST)) or isinstance(error, _ALREADY_ENDED):
+        """Report a failed batch of a transactional request. Failures in one turn of the event loop share a report."""
+        if (error.retriable and not isinstance(error, _PERSISTENT_ERRORS)) or isinstance(error, _ALREADY_ENDED):
             return
         try:
-            timestamp_ms, producer_id, epoch, sequence, count = _NUMBERS.unpack_from(batch.data)
+            timestamp_ms, producer_id, epoch, sequence, count = _HEADER_FIELDS.unpack_from(batch.data)
         except struct_error:
             return  # it names no transaction
         if producer_id < 0:
@@ -112,11 +117,11 @@ class RefusalReporter:
         finally:
             for batch, error, _ in failed:
                 if not isinstance(error, errors.UnknownTopicOrPartition | errors.UnknownTopicId):
-                    call.refuse(batch, self._postponed(batch, error))
+                    call.refuse(batch, self._as_retriable(batch, error))
             call.end()
 
-    def _postponed(self, batch: IncomingBatch, error: LogClusterError) -> LogClusterError:
-        """An error that makes the producer retry, instead of one that it could ignore."""
+    def _as_retriable(self, batch: IncomingBatch, error: LogClusterError) -> LogClusterError:
+        """Return an error that makes the producer retry, instead of one that it could ignore."""
         try:
             is_leader = not self._may_be_replaced(find_any_partition(self._partitions, batch).topic_id_partition)
         except LogClusterError:
@@ -134,11 +139,11 @@ def _can_be_sent_again(batch: IncomingBatch, error: LogClusterError, record_coun
     if isinstance(error, errors.MessageTooLarge):
         return record_count > 1  # the Java client splits it
     is_damaged = isinstance(error, errors.CorruptMessage) and "crc" in error.facts
-    return record_count > 0 and (is_damaged or isinstance(error, _MAY_PASS))
+    return record_count > 0 and (is_damaged or isinstance(error, _RESENT_ERRORS))
 
 
 class StoredBatches:
-    """Looks for once refused batches in the partitions that this broker leads."""
+    """Checks whether refused batches were stored by a retry, in the partitions that this broker leads."""
 
     def __init__(self, partitions: PartitionFinder, *, disk: DiskExecutor) -> None:
         self._partitions = partitions

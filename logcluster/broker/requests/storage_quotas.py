@@ -20,7 +20,7 @@ from logcluster.runtime.event_log import get_logger
 
 PARTITIONS_PER_HEARTBEAT: Final = 250
 WAITING_PER_HEARTBEAT: Final = 1_000
-"""Timelines and prepared transactions."""
+"""The number of schedule timelines and prepared transactions that one heartbeat measures."""
 
 WaitingSizes = Callable[[], Iterable[tuple[str, int]]]
 """Topics, each with the size of some records that wait for it in an internal topic."""
@@ -37,41 +37,41 @@ class StorageQuotas:
 
     def __init__(self, partitions: Callable[[], Iterable[Partition]]) -> None:
         self.exhausted = TopicPrefixes()
-        """As the active controller last said; including those whose remaining room is reserved."""
+        """The prefixes without space, according to the active controller. Includes the reserved ones."""
         self.waiting: tuple[WaitingSizes, ...] = ()
         """One source for each kind of coordinator that holds records."""
         self._reserved: frozenset[str] = frozenset()
         self.is_closing = False
-        """There are any: `check` is to be asked."""
+        """Whether any prefix is exhausted. If not, callers can skip `check`."""
         self._partitions = partitions
         self._quotas: Mapping[str, float] = {}
         self._prefixes = TopicPrefixes()
         self._use: Mapping[str, int] = {}
         self._counted: Counter[str] = Counter()
         self._prefixes_of: dict[str, tuple[str, ...]] = {}
-        """By topic, for one look at all partitions."""
-        self._left: Iterator[Partition] = iter(())
+        """A cache by topic, for one pass over all partitions."""
+        self._remaining: Iterator[Partition] = iter(())
         self._waiting_use: Mapping[str, int] = {}
         self._waiting_counted: Counter[str] = Counter()
-        self._waiting_left: Iterator[tuple[str, int]] | None = None
+        self._waiting_remaining: Iterator[tuple[str, int]] | None = None
 
     def on_metadata(self, image: MetadataImage, delta: MetadataDelta) -> None:
-        """Take the quotas that hold now."""
+        """Apply changed quotas, and restart the measurement."""
         quotas = storage_quotas(image.rights.quotas)
         if quotas != self._quotas:
             self._quotas = quotas
             self._prefixes = TopicPrefixes(quotas)
-            self._begin()
+            self._start_pass()
             self._use = self._waiting_use = {}
-            self._waiting_left = None
+            self._waiting_remaining = None
 
     def measure(self) -> Mapping[str, int]:
-        """Look at some more partitions; returns what those that are led here take, by prefix, as last summed up."""
+        """Measure the next partitions. Returns the size of the led ones by prefix, as of the last complete pass."""
         if not self._prefixes:
             return {}
-        looked_at = 0
-        for partition in islice(self._left, PARTITIONS_PER_HEARTBEAT):
-            looked_at += 1
+        measured_count = 0
+        for partition in islice(self._remaining, PARTITIONS_PER_HEARTBEAT):
+            measured_count += 1
             if partition.leadership is None:
                 continue
             prefixes = self._prefixes_of.get(partition.topic)
@@ -82,33 +82,33 @@ class StorageQuotas:
                 size_bytes = total_size_bytes(partition.replica)
                 for prefix in prefixes:
                     self._counted[prefix] += size_bytes
-        if looked_at < PARTITIONS_PER_HEARTBEAT:
+        if measured_count < PARTITIONS_PER_HEARTBEAT:
             self._use = dict(self._counted)
-            self._begin()
+            self._start_pass()
         return self._use
 
-    def _begin(self) -> None:
+    def _start_pass(self) -> None:
         self._counted = Counter()
         self._prefixes_of = {}
-        self._left = iter(list(self._partitions()))
+        self._remaining = iter(list(self._partitions()))
 
     def measure_waiting(self) -> Mapping[str, int]:
         """As `measure`, for the scheduled and prepared records that are coordinated here."""
         if not self._prefixes:
             return {}
-        if self._waiting_left is None:
+        if self._waiting_remaining is None:
             self._waiting_counted = Counter()
-            self._waiting_left = chain.from_iterable(source() for source in self.waiting)
-        sizes = list(islice(self._waiting_left, WAITING_PER_HEARTBEAT))
+            self._waiting_remaining = chain.from_iterable(source() for source in self.waiting)
+        sizes = list(islice(self._waiting_remaining, WAITING_PER_HEARTBEAT))
         for topic, size_bytes in sizes:
             for prefix in self._prefixes.of(topic):
                 self._waiting_counted[prefix] += size_bytes
         if len(sizes) < WAITING_PER_HEARTBEAT:
-            self._waiting_use, self._waiting_left = dict(self._waiting_counted), None
+            self._waiting_use, self._waiting_remaining = dict(self._waiting_counted), None
         return self._waiting_use
 
     def close(self, exhausted: Iterable[str], reserved: Iterable[str] = ()) -> None:
-        """Take the prefixes that have no room for new records; see `StorageUses`."""
+        """Set the prefixes that have no space for new records; see `StorageUses`."""
         self._reserved = frozenset(reserved)
         now, before = self._reserved.union(exhausted), frozenset(self.exhausted)
         if now == before:
@@ -121,13 +121,13 @@ class StorageQuotas:
             log.info("storage_quota_has_room", topic_prefix=prefix)
 
     def check(self, topic: str, *, has_waited: bool = False) -> None:
-        """Return if there is room for more records of the topic.
+        """Check that the topic's quotas allow more records.
 
         Args:
-            has_waited: they were scheduled or prepared, and may use the room that is reserved.
+            has_waited: the records were scheduled or prepared, and may use the reserved space.
 
         Raises:
-            StorageQuotaExceeded: there is none.
+            StorageQuotaExceeded: a quota is exhausted.
         """
         for prefix in () if _is_exempt(topic) else self.exhausted.of(topic):
             is_reserved = prefix in self._reserved

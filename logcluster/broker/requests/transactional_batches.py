@@ -31,15 +31,15 @@ from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
 
 WAITING_SIZE_BYTES_MAX: Final = UNCHECKED_BATCHES_SIZE_BYTES_MAX // 2
-"""Of all that waits. The rest is for batches that wait for nothing but this broker, should a coordinator not answer."""
+"""The limit for deferring a transactional batch, so that a silent coordinator leaves space for other batches."""
 
 
 def check_transactional(header: BatchHeader, transactional_id: str, *, acks_all: bool) -> None:
     """Refuse a batch that does not fit its request.
 
     Raises:
-        InvalidRequest: the batch is of a transaction and the request names none, or the other way round.
-        InvalidRequiredAcks: a batch of a transaction is to be acknowledged before it is replicated.
+        InvalidRequest: only one of the batch and the request is transactional.
+        InvalidRequiredAcks: a transactional batch does not use `acks=all`.
     """
     if not header.is_transactional:
         if transactional_id:
@@ -74,30 +74,30 @@ class TransactionJoiner:
         self._may_be_replaced = may_be_replaced
         self._add = add
         self._clock = clock
-        self._unasked = None if add is None else UnverifiedTransactions(add)
+        self._unverified = None if add is None else UnverifiedTransactions(add)
 
     async def close(self) -> None:
-        """Tell coordinators nothing more."""
-        if self._unasked is not None:
-            await self._unasked.close()
+        """Stop reporting transactions to their coordinators."""
+        if self._unverified is not None:
+            await self._unverified.close()
 
     def must_wait(self, partition: Partition, header: BatchHeader, transactional_id: str) -> bool:
-        """Whether a batch of a transaction, none of whose producer's is waiting, has to go by way of `join`.
+        """Whether a transactional batch needs `join`. Its producer must have no deferred batches.
 
         Raises:
             InvalidProducerEpoch, OutOfOrderSequenceNumber: as `ProducerStates.check_append`.
         """
-        return self._must_ask(partition.require_leader(), header, transactional_id)
+        return self._needs_coordinator(partition.require_leader(), header, transactional_id)
 
-    def _must_ask(self, leadership: Leadership, header: BatchHeader, transactional_id: str) -> bool:
+    def _needs_coordinator(self, leadership: Leadership, header: BatchHeader, transactional_id: str) -> bool:
         transactions = leadership.transactions
         if transactions.is_open(header.producer_id, header.producer_epoch):
             return False
         if transactions.must_ask(header):
             return leadership.replica.find_duplicate(header) is None
-        if self._unasked is not None:
+        if self._unverified is not None:
             probe("transactions.unasked.began")
-            self._unasked.begins(leadership, transactional_id, header.producer_id, header.producer_epoch)
+            self._unverified.begins(leadership, transactional_id, header.producer_id, header.producer_epoch)
         return False
 
     async def join(
@@ -110,20 +110,20 @@ class TransactionJoiner:
         is_announced: bool,
         deadline_ms: int,
     ) -> None:
-        """Return when the batch with this header may be appended, at once if its transaction is open here by now.
+        """Add the partition to the batch's transaction at the coordinator, unless it is already open here.
 
         Args:
-            is_announced: the producer has told the coordinator of the partition, and its batches begin no transaction.
+            is_announced: the producer has added the partition itself, so the coordinator only verifies that.
 
         Raises:
             CoordinatorNotAvailable: the coordinator did not answer.
-            RequestTimedOut: the time was over before it was asked.
-            NotLeaderOrFollower: somebody else leads meanwhile.
-            LogClusterError: what the coordinator says against it, and as `must_wait`. Nothing was written.
+            RequestTimedOut: the deadline passed before the call.
+            NotLeaderOrFollower: the leader has changed.
+            LogClusterError: the coordinator's error, or as `must_wait`. Nothing was written.
         """
         leadership = partition.require_leader(leader_epoch)
         transactions = leadership.transactions
-        if not self._must_ask(leadership, header, transactional_id):
+        if not self._needs_coordinator(leadership, header, transactional_id):
             return
         if self._add is None:
             raise UnsupportedVersion("this broker does not support transactions")
@@ -156,7 +156,7 @@ class TransactionJoiner:
                 hint="nothing was written; send the batch again",
             ) from None
         finally:
-            # Of an announced transaction it is remembered where it begins: only sequence 0 would tell otherwise.
+            # Without a response, keep the first sequence of an announced transaction, which need not be 0.
             if not enrolment.is_granted and not enrolment.is_unanswered:
                 transactions.withdraw(header, enrolment)
         if leadership.is_over:

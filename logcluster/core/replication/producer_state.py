@@ -44,7 +44,7 @@ _SNAPSHOT_VERSION_WITH_TRANSACTIONS: Final = 2
 _SNAPSHOT_VERSION_WITH_NUMBERS: Final = 3
 """Written only when producers keep their epoch over several transactions."""
 _SNAPSHOT_HEADER: Final = struct.Struct(">4sHIqI")
-"""Magic, version, CRC-32 of what follows the CRC, offset up to which it speaks, number of producers."""
+"""Magic, version, CRC-32 of what follows the CRC, the offset that it covers, number of producers."""
 _SNAPSHOT_CRC_START: Final = 10
 _SNAPSHOT_ENTRY: Final = struct.Struct(">qhqB")
 """Producer id, epoch, 0 (older versions: a wall-clock time, which is ignored), number of batches."""
@@ -87,15 +87,15 @@ class ProducerEntry:
         self.window = b""
         """The remembered batches as in a snapshot, which takes a fraction of the memory of tuples."""
         self.user: str | None = None
-        """Who has first written with it to this broker; empty for a node. Not stored."""
+        """The first user who wrote to this broker with the ID; empty for a node. Not stored."""
         self.fenced: tuple[int, list[ProducerBatch]] | None = None
         """The epoch and the batches that a marker has fenced outside a transaction; None if unknown. Not stored."""
         self.is_pinned = False
         """Neither expiry nor eviction may drop it (an open transaction)."""
         self.coordinator_epoch = -1
-        """Of the newest marker; -1 when there was none."""
+        """The coordinator epoch of the newest marker; -1 if there is none."""
         self.marker_offset = -1
-        """Where that is."""
+        """The offset of the newest marker."""
         self.marker_number = -1
         """Transactions of this producer epoch up to this number have ended here; -1 if none is known to."""
         self.committed_after: int | None = None
@@ -171,7 +171,7 @@ class ProducerStates:
         return next((item for item in self._entries.items() if not item[1].is_pinned), None)
 
     def get(self, producer_id: int) -> ProducerEntry | None:
-        """What is known of this producer, or None."""
+        """Return the producer's entry, or None if it is unknown."""
         return self._entries.get(producer_id)
 
     def entries(self) -> Iterable[tuple[int, ProducerEntry]]:
@@ -189,11 +189,10 @@ class ProducerStates:
     def check_append(
         self, producer_id: int, producer_epoch: int, base_sequence: int, record_count: int
     ) -> ProducerBatch | None:
-        """Judge a client's batch, in the order of docs/protocol/producer.md.
+        """Check the epoch and sequence of a client's batch, in the order of docs/protocol/producer.md.
 
         Returns:
-            The batch as it was first appended when this is a retry of it: answer with its offset and append nothing.
-            None when the batch is the next one.
+            The original if the batch is a duplicate, or None if it may be appended.
 
         Raises:
             InvalidProducerEpoch: a newer instance of the producer has written.
@@ -211,7 +210,7 @@ class ProducerStates:
         if producer_epoch == known_epoch:
             expected = (_SNAPSHOT_BATCH.unpack_from(window, _LAST_BATCH)[1] + 1) % _SEQUENCE_MODULUS if window else 0
             if base_sequence == expected or (not window and entry.marker_number >= 0):
-                # The common case. No remembered batch starts here: five batches do not go round 2^31 sequences.
+                # The common case. No remembered batch starts here: five batches cannot span 2^31 sequences.
                 # A producer that keeps its epoch may have written here so long ago that only its last marker is known.
                 return None
             batches = entry.batches
@@ -219,7 +218,7 @@ class ProducerStates:
             is_used = bool(batches) and advance_sequence(expected, -base_sequence) <= SEQUENCE_MAX // 2
             # ablation any-reused-sequence-fails: batch and entry.may_be_aborted(batch or batches[-1])
             if is_used and entry.may_be_aborted(batch or batches[-1]):
-                # librdkafka reuses the sequences of records that it took for unsent. This error gets it a new epoch.
+                # librdkafka reuses the sequences of records that it considers unsent. This error bumps its epoch.
                 raise UnknownProducerId("the sequence belongs to an earlier transaction", producer_id=producer_id)
             if batch is not None:
                 # ablation duplicate-window: None
@@ -236,7 +235,7 @@ class ProducerStates:
             error = InvalidProducerEpoch(
                 producer_id=producer_id, producer_epoch=producer_epoch, current_producer_epoch=known_epoch
             )
-            # An MQTT listener continues in a later epoch, so it must learn what became of a batch in doubt.
+            # An MQTT listener continues in a later epoch, so it must learn whether its last batch was stored.
             if entry.fenced is not None and producer_epoch >= entry.fenced[0]:
                 fenced = entry.fenced[1] if producer_epoch == entry.fenced[0] else []
                 if (stored := _find(fenced, base_sequence, record_count)) is not None:
@@ -262,12 +261,11 @@ class ProducerStates:
         timestamp_ms: int,
         now_ms: int,
     ) -> None:
-        """Remember a batch that is in the log; never refuses, because it is there.
+        """Record a batch that is already in the log, without any check.
 
         Args:
-            base_sequence: negative for a batch without one (a marker): it counts as activity only.
-            now_ms: monotonic clock of this process; expiry counts from here, not from what a client wrote into the
-                batch.
+            base_sequence: negative for a marker, which only counts as activity.
+            now_ms: the monotonic time. Expiry counts from it, not from the client's timestamps.
         """
         entries = self._entries
         entry = entries.pop(producer_id, None)
@@ -298,10 +296,10 @@ class ProducerStates:
         entry.window = entry.window[_KEPT_BATCHES] + batch
 
     def record_transactional(self, producer_id: int, base_offset: int, marker: ControlRecord | None = None) -> None:
-        """What `record` was told of last belongs to a transaction.
+        """Call after `record` if the batch belongs to a transaction.
 
         Args:
-            marker: what it says, if it is one.
+            marker: its control record, if it is a marker.
         """
         entry = self._entries[producer_id]
         transactions = self.transactions
@@ -340,7 +338,7 @@ class ProducerStates:
             self.evicted_count += 1
 
     def expire(self, now_ms: int, *, expiration_ms: int) -> int:
-        """Forget producers that were not seen for `expiration_ms`; returns how many. `now_ms` as for `record`."""
+        """Remove the producers that have been idle for `expiration_ms`, and return their number."""
         limit_ms = now_ms - expiration_ms
         due = [
             producer_id
@@ -392,7 +390,7 @@ class ProducerStates:
         return earlier
 
     def clear(self) -> None:
-        """Forget everyone."""
+        """Remove all producers and transactions."""
         self._entries.clear()
         self.transactions = TransactionStates()
 
@@ -404,7 +402,7 @@ class ProducerStates:
     # -- snapshot ------------------------------------------------------------------------------------------------
 
     def encode_snapshot(self, offset: int) -> bytes:
-        """Write everything remembered below `offset`, the end of the log, as checksummed bytes."""
+        """Encode the state with a checksum. `offset` is the log end offset."""
         parts = [struct.pack(">qI", offset, len(self._entries))]
         for producer_id, entry in self._entries.items():
             batch_count = len(entry.window) // _SNAPSHOT_BATCH.size
@@ -438,12 +436,12 @@ class ProducerStates:
             yield _SNAPSHOT_ENDED.pack(*end)
 
     def load_snapshot(self, data: bytes, *, now_ms: int) -> int:
-        """Replace everything by what a snapshot says; returns the offset it speaks up to.
+        """Replace the state by a snapshot, and return the offset that it covers.
 
-        Everyone in it counts as seen at `now_ms` (as for `record`).
+        All its producers count as active at `now_ms`, a monotonic time.
 
         Raises:
-            CorruptLog: it is damaged, or of a later version; nothing was changed. The log can rebuild what it said.
+            CorruptLog: it is damaged, or has a later version. Nothing was changed; replay the log instead.
         """
         if len(data) < _SNAPSHOT_HEADER.size:
             raise CorruptLog("the producer snapshot is truncated", size_bytes=len(data))
@@ -499,7 +497,7 @@ class ProducerStates:
                     )
 
     def describe(self) -> str:
-        """One line for transcripts."""
+        """Return one line for the simulator's transcripts."""
         return f"producers={_describe_entries(self._entries.items())} evicted={self.evicted_count}"
 
 
