@@ -188,6 +188,7 @@ class Leadership(Role[int]):
             raise NotLeaderOrFollower("the leader has changed", topic=replica.topic, partition=replica.index)
         if header.producer_id >= 0:
             if (original := replica.find_duplicate(header)) is not None:
+                probe("producer.duplicate_answered")
                 return original
             self.transactions.check(header)
         if (error := self.blocker(header.size_bytes, acks_all=acks_all)) is not None:

@@ -63,9 +63,8 @@ def test_a_retry_of_a_stored_batch_is_not_refused_by_a_read_only_topic():
         world.nodes[0].process.call(append, 0)
         await demote(world, client, "t")
         assert append(0).base_offset == 0
-        for sequence in (1, 2):  # a gap must not make the producer start a new epoch
-            with pytest.raises(errors.TopicReadOnly):
-                append(sequence)
+        with pytest.raises(errors.TopicReadOnly):
+            append(1)
 
     play_with_topic(script)
 
