@@ -7,11 +7,12 @@ Its stream (`stream`) delivers the leader's messages, and the role leaves that s
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Protocol
 
 from logcluster.broker.cluster_clock import stamp_ms
-from logcluster.broker.replication.ports import LeaderStream, Times
+from logcluster.broker.replication.ports import Times
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.replicated_batches import check_replicated
 from logcluster.broker.replication.role import Role
@@ -25,6 +26,25 @@ from logcluster.record.header import CONTROL_FLAG, BatchHeader
 from logcluster.storage.batch_scan import has_batch
 from logcluster.storage.log_retention import segment_runs
 from logcluster.storage.log_truncation import Truncation
+
+
+class LeaderStream(Protocol):
+    """The stream to one leader broker, as its follower partitions see it."""
+
+    @property
+    def is_connected(self) -> bool: ...
+
+    def follow(self, following: Following) -> None:
+        """Start replicating a partition."""
+
+    def unfollow(self, following: Following) -> None:
+        """Stop replicating a partition."""
+
+    def report_progress(self, following: Following) -> None:
+        """Report the partition's offsets to the leader in the next message."""
+
+    def truncate(self, following: Following, truncation: Truncation, complete: Callable[[], None]) -> None:
+        """Unsubscribe, run `truncation` on a thread, call `complete` on the event loop, and subscribe again."""
 
 
 class Following(Role[int]):

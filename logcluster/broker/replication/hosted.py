@@ -17,9 +17,9 @@ from logcluster.broker.replication.damaged import DamagedReplicas
 from logcluster.broker.replication.flusher import Flusher
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.log_changes import RETRY_MS, LogChanges
-from logcluster.broker.replication.partition import Partition
-from logcluster.broker.replication.ports import PartitionHost, RemoteReads
+from logcluster.broker.replication.partition import Partition, PartitionHost
 from logcluster.broker.replication.producer_recovery import load_producers
+from logcluster.broker.replication.replica import RemoteReads
 from logcluster.core.metadata.config_keys import INT64_MAX
 from logcluster.core.metadata.image import EMPTY, MetadataImage, TopicImage
 from logcluster.core.metadata.registrations import PartitionRegistration

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Final, NoReturn
+from typing import Final, NoReturn, Protocol
 
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.replication.commit_waiters import CommitWaiters, Notify
@@ -23,7 +23,6 @@ from logcluster.broker.replication.ports import (
     FollowerSubscription,
     FullQueue,
     LeaderTier,
-    PartitionHost,
     StateMachine,
     Times,
 )
@@ -59,6 +58,16 @@ DELETION_TIMEOUT_MS: Final = 8_000
 """Shorter than a client's timeout, so that it learns which replicas are missing."""
 
 
+class LeadershipHost(Protocol):
+    """The services that a leadership needs from its broker."""
+
+    def request_isr_change(self, leadership: Leadership) -> None:
+        """Check soon whether the ISR must change, and propose the change to the controller."""
+
+    def watch_waiters(self, leadership: Leadership) -> None:
+        """Check the deadlines of the requests that wait for a commit, until none is left."""
+
+
 class Leadership(Role[int]):
     """This broker's leadership of one partition.
 
@@ -84,7 +93,7 @@ class Leadership(Role[int]):
     )
 
     def __init__(
-        self, replica: Replica, registration: PartitionRegistration, settings: LeaderSettings, host: PartitionHost
+        self, replica: Replica, registration: PartitionRegistration, settings: LeaderSettings, host: LeadershipHost
     ) -> None:
         super().__init__(settings.local_broker_id, registration.leader_epoch)
         self._host = host

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import Protocol
 
-from logcluster.broker.replication.following import Following
-from logcluster.broker.replication.leadership import Leadership
-from logcluster.broker.replication.ports import LeaderStream, PartitionHost, StateMachine
+from logcluster.broker.replication.following import Following, LeaderStream
+from logcluster.broker.replication.leadership import Leadership, LeadershipHost
+from logcluster.broker.replication.ports import StateMachine
 from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.role import Role
 from logcluster.core.metadata.registrations import PartitionRegistration
@@ -24,10 +25,21 @@ from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import FencedLeaderEpoch, LogClusterError, NotLeaderOrFollower, UnknownLeaderEpoch
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.probes import probe
+from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.log import PartitionLog
 
 BeginMachine = Callable[[Leadership], StateMachine]
+
+
+class PartitionHost(LeadershipHost, Protocol):
+    """The services that a partition needs from its broker."""
+
+    @property
+    def clock(self) -> Clock: ...
+
+    def mark_dirty(self, partition: Partition) -> None:
+        """Schedule a flush of the partition."""
 
 
 class Partition:

@@ -2,43 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import NamedTuple, Protocol, TypeAlias
 
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.model.errors import LogClusterError
 from logcluster.record.header import NewBatch
-from logcluster.record.timestamp_search import TimestampOffset
-from logcluster.runtime.clock import Clock
 from logcluster.storage.batch_scan import LogRead
-from logcluster.storage.log_truncation import Truncation
 
-if TYPE_CHECKING:
-    from logcluster.broker.replication.following import Following
-    from logcluster.broker.replication.leadership import Leadership
-    from logcluster.broker.replication.partition import Partition
-    from logcluster.broker.replication.replica import Replica
-
-Value = TypeVar("Value")
 ReplicaRead: TypeAlias = tuple[LogRead, Sequence[AbortedTransaction]]
 """Whole batches, and the aborted transactions that overlap them. A plain tuple, because every fetch creates one."""
-
-
-class PartitionHost(Protocol):
-    """The services that a partition needs from its broker."""
-
-    @property
-    def clock(self) -> Clock: ...
-
-    def mark_dirty(self, partition: Partition) -> None:
-        """Schedule a flush of the partition."""
-
-    def request_isr_change(self, leadership: Leadership) -> None:
-        """Check soon whether the ISR must change, and propose the change to the controller."""
-
-    def watch_waiters(self, leadership: Leadership) -> None:
-        """Check the deadlines of the requests that wait for a commit, until none is left."""
 
 
 class FollowerSubscription(Protocol):
@@ -92,48 +65,6 @@ class LeaderTier(StateMachine, Protocol):
 
     def awaits_confirmation(self, follower_id: int, broker_epoch: int) -> bool:
         """Whether a follower that may not skip yet should subscribe again. True only briefly per broker epoch."""
-
-
-class RemoteReads(Protocol):
-    """Reads records from the object store. Its methods raise `RemoteStorageUnavailable` or `RemoteDataDamaged`."""
-
-    def read_cached(
-        self, replica: Replica, offset: int, *, size_bytes_max: int, end_offset: int, finds_aborted: bool
-    ) -> ReplicaRead | None:
-        """As `reads.read_cached`, for a readable offset below the local log. None starts a load in the background."""
-
-    def problems(self, replica: Replica) -> list[tuple[str, LogClusterError]]:
-        """The known failures of a partition led here: each kind ("damaged", "write" or "read") with its error."""
-
-    def wake_on_load(self, woken: asyncio.Future[None]) -> None:
-        """Complete the future when the next load ends. A load may still wait for memory, so use a timeout too."""
-
-    async def wait_for(self, attempt: Callable[[], Value | None]) -> Value:
-        """Repeat a read as loads end, until it has a result. Cancellation: the loads continue."""
-
-    async def find_timestamp(
-        self, replica: Replica, timestamp_ms: int | None, offsets: range
-    ) -> TimestampOffset | None:
-        """Find the first record with at least this timestamp, or with the largest one if it is None."""
-
-
-class LeaderStream(Protocol):
-    """The stream to one leader broker, as its follower partitions see it."""
-
-    @property
-    def is_connected(self) -> bool: ...
-
-    def follow(self, following: Following) -> None:
-        """Start replicating a partition."""
-
-    def unfollow(self, following: Following) -> None:
-        """Stop replicating a partition."""
-
-    def report_progress(self, following: Following) -> None:
-        """Report the partition's offsets to the leader in the next message."""
-
-    def truncate(self, following: Following, truncation: Truncation, complete: Callable[[], None]) -> None:
-        """Unsubscribe, run `truncation` on a thread, call `complete` on the event loop, and subscribe again."""
 
 
 class DirectStream(Protocol):

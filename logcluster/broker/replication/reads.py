@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from logcluster.broker.replication.ports import RemoteReads, ReplicaRead
-from logcluster.broker.replication.replica import Replica
+from logcluster.broker.replication.ports import ReplicaRead
+from logcluster.broker.replication.replica import RemoteReads, Replica
 from logcluster.core.replication.aborted_transactions import AbortedTransaction
 from logcluster.model.errors import OffsetOutOfRange
 from logcluster.model.probes import probe

@@ -11,13 +11,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from functools import partial
+from typing import Protocol
 
-from logcluster.broker.replication.ports import Appended, RemoteReads
+from logcluster.broker.replication.ports import Appended, ReplicaRead
 from logcluster.broker.replication.producer_recovery import read_kept_producers
 from logcluster.core.metadata.standby_topics import read_only_error
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
-from logcluster.model.errors import TopicBeingRestored
+from logcluster.model.errors import LogClusterError, TopicBeingRestored
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.internal_topics import is_internal
 from logcluster.model.probes import probe
@@ -25,10 +26,34 @@ from logcluster.model.tiering.remote_log import NO_REMOTE_LOG, RemoteLog
 from logcluster.record.batch import BatchHeader
 from logcluster.record.control import read_marker
 from logcluster.record.header import CONTROL_FLAG, TRANSACTIONAL_FLAG
+from logcluster.record.timestamp_search import TimestampOffset
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.failpoints import failpoint
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_truncation import Truncation
+
+
+class RemoteReads(Protocol):
+    """Reads records from the object store. Its methods raise `RemoteStorageUnavailable` or `RemoteDataDamaged`."""
+
+    def read_cached(
+        self, replica: Replica, offset: int, *, size_bytes_max: int, end_offset: int, finds_aborted: bool
+    ) -> ReplicaRead | None:
+        """As `reads.read_cached`, for a readable offset below the local log. None starts a load in the background."""
+
+    def problems(self, replica: Replica) -> list[tuple[str, LogClusterError]]:
+        """The known failures of a partition led here: each kind ("damaged", "write" or "read") with its error."""
+
+    def wake_on_load(self, woken: asyncio.Future[None]) -> None:
+        """Complete the future when the next load ends. A load may still wait for memory, so use a timeout too."""
+
+    async def wait_for[Value](self, attempt: Callable[[], Value | None]) -> Value:
+        """Repeat a read as loads end, until it has a result. Cancellation: the loads continue."""
+
+    async def find_timestamp(
+        self, replica: Replica, timestamp_ms: int | None, offsets: range
+    ) -> TimestampOffset | None:
+        """Find the first record with at least this timestamp, or with the largest one if it is None."""
 
 
 class Replica:

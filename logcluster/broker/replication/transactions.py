@@ -10,9 +10,10 @@ ends a transaction that started after the one for which it was written.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple, Protocol
 
+from logcluster.broker.replication.replica import Replica
 from logcluster.core.replication.transactions import Enrolment, Enrolments, check_first_sequence, check_transaction
 from logcluster.model.errors import LogClusterError, NotLeaderOrFollower, TransactionCoordinatorFenced
 from logcluster.model.probes import probe
@@ -23,11 +24,26 @@ from logcluster.record.header import NewBatch
 from logcluster.record.restored import RESTORED_PRODUCER_ID_MIN
 from logcluster.runtime.failpoints import failpoint
 
-if TYPE_CHECKING:
-    from logcluster.broker.replication.leadership import Leadership
-
 MARKERS_PER_WRITE_MAX: Final = 200
 _CONTROL_TYPES = {"commit": ControlType.COMMIT, "abort": ControlType.ABORT}
+
+
+class LedLog(Protocol):
+    """The part of a leadership through which markers are written."""
+
+    @property
+    def replica(self) -> Replica: ...
+
+    @property
+    def leader_epoch(self) -> int: ...
+
+    @property
+    def is_over(self) -> bool: ...
+
+    def write_all(
+        self, batches: Sequence[NewBatch], markers: Mapping[int, ControlRecord | None], *, defers_send: bool
+    ) -> object:
+        """Append the batches together, and offer them to the followers."""
 
 
 class TransactionEnd(NamedTuple):
@@ -49,7 +65,7 @@ class LedTransactions:
 
     __slots__ = ("_enrolments", "_leadership")
 
-    def __init__(self, leadership: Leadership) -> None:
+    def __init__(self, leadership: LedLog) -> None:
         self._leadership = leadership
         self._enrolments = Enrolments()
 

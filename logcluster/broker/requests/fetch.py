@@ -34,8 +34,8 @@ from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.isolation import refuse_idle_reader
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
-from logcluster.broker.replication.ports import RemoteReads
 from logcluster.broker.replication.reads import read_cached, read_local, remote_source
+from logcluster.broker.replication.replica import RemoteReads
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.partitions import PartitionFinder, find_partition
 from logcluster.broker.requests.typed_records import NoRoomLeft, ResponseSpace, Unpacker
