@@ -13,9 +13,11 @@ import re
 import subprocess
 import sys
 import tokenize
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import cached_property
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
@@ -23,6 +25,7 @@ from scripts.reference._event_calls import LEVELS, is_get_logger, logger_areas, 
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 PACKAGE: Final = "logcluster/"
+GENERATED: Final = "; do not edit."
 LONG_FILE_LINES: Final = 600
 LONG_FILES_SHOWN: Final = 3
 
@@ -324,7 +327,7 @@ def advice(file: File) -> Findings:
 
 def api_terms(file: File) -> Findings:
     """The API says that records are acknowledged. The blocking client has a copy of each of its docstrings."""
-    if file.module.startswith("sync/") and "; do not edit." in file.text:
+    if file.module.startswith("sync/") and GENERATED in file.text:
         for line, match in matches(ACCEPTED, (1, file.text)):
             yield line, f"{match[0]!r}: records are acknowledged, not accepted"
 
@@ -342,6 +345,75 @@ def error_texts(file: File) -> Findings:
                 | ast.Call(func=ast.Attribute(attr="search" | "match" | "fullmatch"), args=[*_, text])
             ) if ERROR_TEXT.fullmatch(ast.unparse(text)):
                 yield node.lineno, "decide by the type or the facts of an error, not by its message"
+
+
+# Imports between the modules of the package
+
+CIRCLE_MARK: Final = "# import circle: "
+"""With a reason, on the line above an import, it accepts the circles that this import closes."""
+NOT_IN_CIRCLES: Final = ("__init__.py", "sim/")
+"""The package's lazy public names, and the simulator."""
+
+
+class Import(NamedTuple):
+    """An import statement. `target` is the dotted name of a module, or of a name in one."""
+
+    path: str
+    line: int
+    target: str
+    is_marked: bool
+
+
+def imports_of(file: File) -> list[Import]:
+    """All imports of a hand-written module of the package, also those in functions and under `TYPE_CHECKING`."""
+    if not re.fullmatch(rf"{PACKAGE}.*\.py", file.name) or file.module.startswith(NOT_IN_CIRCLES):
+        return []
+    lines = ["", *file.text.splitlines()]
+    if GENERATED in "".join(lines[:2]):
+        return []
+    found = []
+    for node in file.nodes:
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+            is_marked = lines[node.lineno - 1].lstrip().startswith(CIRCLE_MARK)
+            found += [Import(file.name, node.lineno, prefix + alias.name, is_marked) for alias in node.names]
+    return found
+
+
+def circles(imports: Sequence[Import]) -> Iterator[Violation]:
+    """No module imports itself through others, except by a marked import, and every mark is needed."""
+    paths = {one.path.removesuffix(".py").removesuffix("/__init__").replace("/", "."): one.path for one in imports}
+    edges = [
+        (one, path)
+        for one in imports
+        if (path := paths.get(one.target) or paths.get(one.target.rpartition(".")[0])) and path != one.path
+    ]
+    unmarked: defaultdict[str, dict[str, int]] = defaultdict(dict)
+    every: defaultdict[str, set[str]] = defaultdict(set)
+    for one, path in edges:
+        every[one.path].add(path)
+        if not one.is_marked:
+            unmarked[one.path][path] = one.line
+    while True:
+        try:
+            TopologicalSorter(unmarked).prepare()
+            break
+        except CycleError as error:
+            circle = error.args[1][::-1]
+            line = unmarked[circle[0]].pop(circle[1])
+            yield Violation(circle[0], line, f"import circle: {' -> '.join(circle)}")
+    for one, path in edges:
+        if one.is_marked and one.path not in _reached(every, path):
+            yield Violation(one.path, one.line, "this import closes no circle; remove its mark")
+
+
+def _reached(graph: defaultdict[str, set[str]], start: str) -> set[str]:
+    found, waiting = {start}, [start]
+    while waiting:
+        new = graph[waiting.pop()] - found
+        found |= new
+        waiting += new
+    return found
 
 
 # All Python files
@@ -464,6 +536,7 @@ RULES: Final[dict[str, tuple[Callable[[File], Findings], ...]]] = {
 def check(repository: Repository) -> list[Violation]:
     """All violations, ordered by file and line."""
     found: set[Violation] = set()
+    imports: list[Import] = []
     for name in repository.names:
         file = File(repository, name)
         for rule in (rule for pattern, rules in RULES.items() if re.fullmatch(pattern, name) for rule in rules):
@@ -471,7 +544,9 @@ def check(repository: Repository) -> list[Violation]:
                 found.update(Violation(name, line, message) for line, message in rule(file))
             except (SyntaxError, ValueError, tokenize.TokenError) as error:
                 found.add(Violation(name, getattr(error, "lineno", None) or 1, f"cannot be checked: {error}"))
-    return sorted(found)
+        with suppress(SyntaxError, ValueError):  # reported above
+            imports += imports_of(file)
+    return sorted({*found, *circles(imports)})
 
 
 def long_modules(repository: Repository) -> list[str]:

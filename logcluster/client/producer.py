@@ -63,6 +63,8 @@ from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
     from logcluster.client.group.consumer import GroupConsumer
+
+    # import circle: in the public API, a producer returns a transaction, which is a producer
     from logcluster.client.transactions.transaction import Transaction
 
 logger = logging.getLogger("logcluster.client")

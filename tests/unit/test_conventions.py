@@ -103,6 +103,41 @@ def test_both_test_modules_of_one_name_are_printed(root, capsys):
     ]
 
 
+@pytest.mark.parametrize(
+    "back",
+    [
+        "from logcluster.core.a import name",
+        "from logcluster.core import a",
+        "import logcluster.core.a",
+        "if TYPE_CHECKING: from logcluster.core.a import name",
+        "def f(): from logcluster.core.a import name",
+    ],
+)
+def test_an_import_circle_is_printed_once(root, capsys, back):
+    write(
+        root,
+        {
+            "logcluster/core/a.py": MODULE + "from logcluster.core.b import one, two\n",
+            "logcluster/core/b/__init__.py": MODULE + "from logcluster.core.c import one\n",
+            "logcluster/core/c.py": MODULE + back,
+        },
+    )
+
+    assert conventions.main(root) == 1
+    (printed,) = capsys.readouterr().out.splitlines()
+    assert ":2: import circle: " in printed and "core/a.py -> logcluster/core/b/__init__.py" in printed
+
+
+def test_a_mark_accepts_a_circle_and_must_go_with_it(root, capsys):
+    marked = MODULE + "# import circle: a reason\nimport logcluster.core.a\n"
+    write(root, {"logcluster/core/a.py": MODULE + "import logcluster.core.b\n", "logcluster/core/b.py": marked})
+    assert conventions.main(root) == 0
+
+    write(root, {"logcluster/core/a.py": MODULE + "import logcluster.core.typed\n"})
+    assert conventions.main(root) == 1
+    assert capsys.readouterr().out == "logcluster/core/b.py:3: this import closes no circle; remove its mark\n"
+
+
 def test_length_is_only_noted(root, capsys):
     write(root, {"logcluster/core/long.py": MODULE + "def f():\n" + "    x = 1\n" * 999})
 

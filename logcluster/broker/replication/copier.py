@@ -23,6 +23,7 @@ from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
+    # import circle: a copy is a phase of a subscription, kept apart so that the feed reads without it
     from logcluster.broker.replication.feed import FeedSubscription, ReplicaFeed
 
 

@@ -26,6 +26,7 @@ from logcluster.runtime.scope import TaskScope
 from logcluster.runtime.time_limit import time_limit
 
 if TYPE_CHECKING:
+    # import circle: this is the body of a method of `Admin`, and uses nine of its other members
     from logcluster.client.admin.cluster import Admin
     from logcluster.client.admin.queue_descriptions import QueueListing
 

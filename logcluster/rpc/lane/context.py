@@ -23,6 +23,7 @@ from logcluster.runtime.clock import perf_counter
 from logcluster.wire.status import status_from_error
 
 if TYPE_CHECKING:
+    # import circle: a call and its connection share their state directly, on the path of every request
     from logcluster.rpc.lane.server_connection import ServerConnection
 
 StatusCode = grpc.StatusCode

@@ -27,6 +27,7 @@ from logcluster.wire.grpc_details import SIZE_DETAILS
 from logcluster.wire.status import status_from_error
 
 if TYPE_CHECKING:
+    # import circle: a connection applies the server's limits, and the server evicts connections
     from logcluster.rpc.lane.server import LaneServer
 
 StatusCode = grpc.StatusCode
