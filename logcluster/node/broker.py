@@ -84,7 +84,7 @@ class BrokerCore:
         self.loader.applied_image = lambda: self.replicas.applied_image
         self.lifecycle.storage_use = self.storage_quotas.measure
         self.lifecycle.waiting_use = self.storage_quotas.measure_waiting
-        self.lifecycle.on_exhausted = self.storage_quotas.close
+        self.lifecycle.on_exhausted = self.storage_quotas.set_exhausted
 
     def _fail_replaced_writers(self) -> None:
         for leadership in self.replicas.awaited_leaderships():

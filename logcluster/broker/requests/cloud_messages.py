@@ -62,7 +62,7 @@ class CloudMessageRequests:
     ) -> list[SentMessage | LogClusterError]:
         self.access.check(caller, Operation.WRITE_TOPIC, queue.topic)
         self.quotas.producing(caller)
-        if self.storage.is_closing:
+        if self.storage.has_exhausted_prefixes:
             self.storage.check(queue.topic)
         attributes = queue.attributes
         if not attributes.has_priorities and any(one.priority not in (None, PRIORITY_DEFAULT) for one in messages):

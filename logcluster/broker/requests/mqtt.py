@@ -237,7 +237,7 @@ class MqttSession:
     def publish(self, publication: Publication, packet_id: int) -> Outcome:
         requests = self._requests
         target = requests.authorize(self._caller, publication).target
-        if requests.storage.is_closing:
+        if requests.storage.has_exhausted_prefixes:
             try:
                 requests.storage.check(target.topic)
             except LogClusterError as error:

@@ -199,7 +199,7 @@ class ProduceHandler:
                 if target is None and topic != allowed_topic:
                     self._access.check(caller, Operation.WRITE_TOPIC, topic)
                     header_filter, allowed_topic = self._access.header_filter(caller, topic), topic
-                if self._storage.is_closing:
+                if self._storage.has_exhausted_prefixes:
                     self._storage.check(topic, has_waited=caller.is_node or is_token(call.transactional_id))
                 if target is None:
                     target = find_partition(self._partitions, batch), header_filter, caller

@@ -403,7 +403,7 @@ class RoutingSession:
     def publish(self, queue: NamedQueue, message: Message) -> Confirmation:
         """Append a message to a queue that `route` returned. An exhausted storage quota is the confirmation's error."""
         storage = self._environment.storage
-        if storage.is_closing and queue.owner is None:
+        if storage.has_exhausted_prefixes and queue.owner is None:
             try:
                 storage.check(queue.topic)
             except StorageQuotaExceeded as error:
@@ -422,7 +422,7 @@ class RoutingSession:
     async def begin(self, queues: Iterable[NamedQueue]) -> Transaction:
         """Begin a transaction that publishes to queues that `route` returned."""
         storage = self._environment.storage
-        for queue in queues if storage.is_closing else ():
+        for queue in queues if storage.has_exhausted_prefixes else ():
             if queue.owner is None:
                 storage.check(queue.topic)
         return await self._relay.begin(self.caller.principal, self._access.author_of(self.caller))

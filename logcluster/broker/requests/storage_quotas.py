@@ -41,8 +41,8 @@ class StorageQuotas:
         self.waiting: tuple[WaitingSizes, ...] = ()
         """One source for each kind of coordinator that holds records."""
         self._reserved: frozenset[str] = frozenset()
-        self.is_closing = False
-        """Whether any prefix is exhausted. If not, callers can skip `check`."""
+        self.has_exhausted_prefixes = False
+        """If False, callers can skip `check`."""
         self._partitions = partitions
         self._quotas: Mapping[str, float] = {}
         self._prefixes = TopicPrefixes()
@@ -107,14 +107,14 @@ class StorageQuotas:
             self._waiting_use, self._waiting_remaining = dict(self._waiting_counted), None
         return self._waiting_use
 
-    def close(self, exhausted: Iterable[str], reserved: Iterable[str] = ()) -> None:
+    def set_exhausted(self, exhausted: Iterable[str], reserved: Iterable[str] = ()) -> None:
         """Set the prefixes that have no space for new records; see `StorageUses`."""
         self._reserved = frozenset(reserved)
         now, before = self._reserved.union(exhausted), frozenset(self.exhausted)
         if now == before:
             return
         self.exhausted = TopicPrefixes(now)
-        self.is_closing = bool(now)
+        self.has_exhausted_prefixes = bool(now)
         for prefix in sorted(now - before):
             log.warning("storage_quota_used_up", topic_prefix=prefix, size_bytes_max=self._quotas.get(prefix))
         for prefix in sorted(before - now):

@@ -132,7 +132,9 @@ def test_a_task_that_cannot_move_a_message_fails_and_loses_nothing():
             assert "deleted" in (await cluster.ended_move("dead")).failure_reason
 
             await client.admin.set_quotas({QuotaKey(topic_prefix="sqs.q"): {"storage_bytes": 1}})
-            await cluster.wait(lambda: cluster.nodes[0].node.context.storage_quotas.is_closing, timeout_ms=60_000)
+            await cluster.wait(
+                lambda: cluster.nodes[0].node.context.storage_quotas.has_exhausted_prefixes, timeout_ms=60_000
+            )
             await cluster.ask("start_move", "dead", "q", None)
             assert "quota" in (await cluster.ended_move("dead")).failure_reason
         assert await cluster.drain("dead") == [2, 3]

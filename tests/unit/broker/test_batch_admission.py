@@ -91,7 +91,7 @@ class Leader(Broker):
 
     def lift(self):
         self.patch.undo()
-        self.storage.close(())
+        self.storage.set_exhausted(())
         self.pool.add("ann", -self.pool.held_by("ann"))
         if self.partition.leadership is None:
             self.lead()
@@ -135,7 +135,7 @@ def unauthorized(leader):
 
 
 def storage_quota(leader):
-    leader.storage.close(["orders"])
+    leader.storage.set_exhausted(["orders"])
 
 
 def not_leader(leader):

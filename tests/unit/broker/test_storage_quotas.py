@@ -77,9 +77,9 @@ def test_many_partitions_are_looked_at_in_pieces():
 
 def test_only_topics_of_a_full_prefix_are_refused():
     quotas = quotas_of("logs-", "logs-a")
-    assert not quotas.is_closing
-    quotas.close(["logs-a"])
-    assert quotas.is_closing
+    assert not quotas.has_exhausted_prefixes
+    quotas.set_exhausted(["logs-a"])
+    assert quotas.has_exhausted_prefixes
     for topic in ("logs-b", "orders", "logs-"):
         quotas.check(topic)
     with pytest.raises(StorageQuotaExceeded, match="'logs-a'") as refusal:
@@ -87,8 +87,8 @@ def test_only_topics_of_a_full_prefix_are_refused():
     assert refusal.value.facts == {"topic": "logs-ab", "topic_prefix": "logs-a", "size_bytes_max": 100}
     assert refusal.value.retriable
     assert refusal.value.definite
-    quotas.close([])
-    assert not quotas.is_closing
+    quotas.set_exhausted([])
+    assert not quotas.has_exhausted_prefixes
 
 
 def test_prefixes_are_found_by_their_lengths():
@@ -107,7 +107,7 @@ def test_waiting_records_are_summed_up_in_pieces():
 
 def test_records_that_have_waited_may_use_reserved_room_only():
     quotas = quotas_of("logs-", "logs-a")
-    quotas.close(["logs-a"], ["logs-"])
+    quotas.set_exhausted(["logs-a"], ["logs-"])
     quotas.check("logs-b", has_waited=True)
     for topic, has_waited in (("logs-b", False), ("logs-a", True)):
         with pytest.raises(StorageQuotaExceeded):
