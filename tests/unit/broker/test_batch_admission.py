@@ -152,12 +152,12 @@ def too_large(leader):
 
 
 def keys_moved(leader):
-    leader.patch.setattr(leader.topic, "expansions", [(0,)])
+    leader.patch.setattr(leader.topic, "expansions", ((0,),))
     leader.patch.setattr(type(leader.leadership.state), "is_followed", True)
 
 
 def paused(leader):
-    leader.patch.setattr(leader.topic, "expansions", [(99,)])
+    leader.patch.setattr(leader.topic, "expansions", ((99,),))
     leader.patch.setattr(leader.handler, "is_held", lambda _: True)
 
 
