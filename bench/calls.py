@@ -36,7 +36,7 @@ def load(text: str) -> tuple[str, ...]:
 
 def count(source: Path, arguments: list[str]) -> dict[str, Any]:
     # Without -P, bench/kafka would hide the package of that name.
-    command = [sys.executable, "-P", str(HERE / "calls_side.py"), *arguments]
+    command = [sys.executable, "-P", str(source / "bench" / "calls_side.py"), *arguments]
     environment = Version(source, sys.executable, {"PYTHONHASHSEED": "0"}).variables()
     return json.loads(subprocess.check_output(command, env=environment))
 

@@ -16,15 +16,16 @@ from typing import Any
 from kafka.protocol.producer import ProduceRequest
 
 import logcluster
+import logcluster_sim
 from logcluster.record.builder import build_batch
 from logcluster.runtime.build import running_build
-from logcluster.sim.event_loop import CURRENT_PROCESS
-from logcluster.sim.workload.kafka.cluster import Cluster
-from logcluster.sim.workload.kafka.producer import Identity, new_identity
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.event_loop import CURRENT_PROCESS
+from logcluster_sim.workload.kafka.cluster import Cluster
+from logcluster_sim.workload.kafka.producer import Identity, new_identity
+from logcluster_sim.world import World, WorldOptions
 
 PACKAGE = f"{Path(logcluster.__file__).parent}/"
-SIMULATOR = f"{PACKAGE}sim/"
+SIMULATOR = (str(Path(logcluster_sim.__file__).parent), f"{PACKAGE}testing/")
 TOPIC = "calls"
 CHECKPOINT_INTERVAL_MS = 5_000
 WARM_UP_ROUNDS = 3

@@ -18,9 +18,9 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
 
-from logcluster.check.checker import check
-from logcluster.check.history import Recorder, read_history, write_history
-from logcluster.check.registry import CheckOptions
+from logcluster_sim.check.checker import check
+from logcluster_sim.check.history import Recorder, read_history, write_history
+from logcluster_sim.check.registry import CheckOptions
 
 CONSUMERS = 3
 BATCH = 40

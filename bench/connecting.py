@@ -30,12 +30,12 @@ import echo_pb2_grpc
 import trustme
 from rpc import LARGE, SMALL, Servicer, cpu_seconds, repeat
 
-from logcluster.api.authentication_service import AuthenticationServicer
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights import scram
 from logcluster.model.ids import Endpoint
 from logcluster.model.rights import User
+from logcluster.node.services.authentication_service import AuthenticationServicer
 from logcluster.rpc.credentials import PasswordCredentials
 from logcluster.rpc.lane.channel import LaneChannel
 from logcluster.rpc.lane.server import LaneServer

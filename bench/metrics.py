@@ -31,13 +31,12 @@ from logcluster import config
 from logcluster.cli.bench.report import Target
 from logcluster.cli.bench.workloads import TopicShape, batches_once, leader_calls, produce_once, sample_values
 from logcluster.cli.command import CommandFailed
-from logcluster.devcluster.layout import free_ports, plan_nodes, write_configs
-from logcluster.node import Node
-from logcluster.observability import logs
+from logcluster.node.node import Node
 from logcluster.record.builder import build_batch
-from logcluster.runtime import process
+from logcluster.runtime import logs, process
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster.layout import free_ports, plan_nodes, write_configs
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 
 Figures = dict[str, Any]

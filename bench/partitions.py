@@ -34,10 +34,10 @@ from pathlib import Path
 from typing import Any
 
 import logcluster
+from logcluster.apps.overview.scraped_metrics import Metrics, event_loop_lag, parse_metrics
 from logcluster.cli.bench.report import Target, machine_facts, percentile
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
-from logcluster.overview.scraped_metrics import Metrics, event_loop_lag, parse_metrics
 from logcluster.testing import Cluster
 
 Figures = dict[str, Any]

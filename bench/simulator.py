@@ -22,7 +22,7 @@ CASES = ("1,transactions,queues,kafka", "2,routing,mqtt", "3,sqs,moves", "4,tier
 TURN_S = 0.25
 PROGRAM = """
 import gc, json, sys, time
-from logcluster.sim.run import RunOptions, run_seed
+from logcluster_sim.run import RunOptions, run_seed
 
 gc.freeze()
 for case in sys.stdin:

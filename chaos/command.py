@@ -31,8 +31,8 @@ from chaos.sets import scenarios_named
 from chaos.soak import soak_scenario
 from chaos.targets import TARGETS, make_target
 from logcluster.cli.global_options import OutputFormat
-from logcluster.devcluster.layout import PORT_STEP
 from logcluster.model.errors import LogClusterError
+from logcluster.testing.devcluster.layout import PORT_STEP
 
 app = typer.Typer(
     add_completion=False,

@@ -12,9 +12,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from logcluster.check.checker import check
-from logcluster.check.exemptions import without_topics
-from logcluster.check.history import (
+from logcluster_sim.check.checker import check
+from logcluster_sim.check.exemptions import without_topics
+from logcluster_sim.check.history import (
     Event,
     HistoryFormatError,
     collector_paused,
@@ -22,8 +22,8 @@ from logcluster.check.history import (
     read_history,
     write_history,
 )
-from logcluster.check.registry import CheckOptions
-from logcluster.check.report import Report
+from logcluster_sim.check.registry import CheckOptions
+from logcluster_sim.check.report import Report
 
 KILLED: Final = "the client process ended before the outcome was known"
 INCIDENTS: Final = frozenset({"crash", "internal_error", "undrained"})

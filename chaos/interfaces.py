@@ -70,7 +70,7 @@ class ClusterOptions:
     Args:
         settings: additions to node.toml, section -> key -> value.
         is_disk_lazy: unsynced bytes stay in memory, so that a kill is a power loss.
-        ablations: safeguards that are off in every broker, names of `logcluster.sim.ablations`.
+        ablations: safeguards that are off in every broker, names of `logcluster_sim.ablations`.
         disk_bytes_max: size of each broker's filesystem, where the target can bound it; None: no bound.
         release: commit whose code all brokers run until `change_code`, see `chaos.releases`; empty: this tree's.
         machines: brokers believe that they run on so many, broker *i* on machine *i* modulo `machines`; 0: nothing is

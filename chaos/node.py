@@ -2,7 +2,7 @@
 
     python -m chaos.node --config node.toml --control SOCKET [--lazy-disk] [--ablation NAME]... [--faults JSON]
 
-The node is `logcluster.node.Node`, unchanged; what differs is what it is handed:
+The node is `logcluster.node.node.Node`, unchanged; what differs is what it is handed:
 
     filesystem   the operating system's, slow or failing on demand; lazy with --lazy-disk: a kill is a power loss
     stores       RocksDB, slow or failing at its calls; with --lazy-disk a journal in its place (`node_store`)
@@ -38,16 +38,15 @@ from chaos.node_links import Links
 from chaos.node_store import JournalStore
 from chaos.node_transport import LinkNetwork
 from chaos.parents import die_with_parent
+from logcluster.component_list import COMPONENTS
 from logcluster.config import load
 from logcluster.config.node import NodeConfig
 from logcluster.model import probes
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
-from logcluster.node import Node
-from logcluster.node.component_list import COMPONENTS
-from logcluster.observability import logs
+from logcluster.node.node import Node
 from logcluster.rpc.grpc_carrier import GrpcServer
-from logcluster.runtime import failpoints, process
+from logcluster.runtime import failpoints, logs, process
 from logcluster.runtime.clock import block_ms
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.runtime.old_garbage import collecting_old_garbage
@@ -85,7 +84,7 @@ class HurtPorts:
 
 
 async def serve(config: NodeConfig, ports: HurtPorts) -> None:
-    """As `logcluster.node.program.serve`, with these ports.
+    """As `logcluster.cli.serve.program.serve`, with these ports.
 
     Raises:
         LogClusterError: the node could not start, or had to stop.
@@ -117,7 +116,7 @@ async def serve(config: NodeConfig, ports: HurtPorts) -> None:
 def run(
     config: NodeConfig, *, control: Path, is_disk_lazy: bool, ablations: Sequence[str], at_start: FaultsAtStart
 ) -> int:
-    """Run one node in this process, as `logcluster.node.program.run` does.
+    """Run one node in this process, as `logcluster.cli.serve.program.run` does.
 
     Raises:
         LogClusterError: as `serve`.
@@ -148,7 +147,7 @@ def run(
 
 
 def _ablation(name: str) -> Callable[[], contextlib.AbstractContextManager[None]]:
-    from logcluster.sim import ablations
+    from logcluster_sim import ablations
 
     if name not in {**ablations.ABLATIONS, **ablations.DORMANT}:
         raise ValueError(f"unknown ablation {name!r}")

@@ -1,4 +1,4 @@
-"""Broker processes under chaos: as `logcluster.devcluster` runs them, but each is a `chaos.node`.
+"""Broker processes under chaos: as `logcluster.testing.devcluster` runs them, but each is a `chaos.node`.
 
 A broker ends with the thread that started it, by SIGKILL, so that one that is stopped (SIGSTOP) ends too.
 
@@ -21,11 +21,11 @@ from chaos.node_faults import FaultsAtStart
 from chaos.node_links import address_of
 from chaos.object_store import dummy_environment
 from logcluster.config.sections import is_loopback
-from logcluster.devcluster.cluster import NodeProcesses, check_ports
-from logcluster.devcluster.layout import NodePlan, Settings, render_toml
-from logcluster.devcluster.processes import ProcessState, identify, inherited_environment, log_tail
 from logcluster.model.errors import InvalidRequest, NotReady
 from logcluster.rpc.cluster_secret import make_secret_file
+from logcluster.testing.devcluster.cluster import NodeProcesses, check_ports
+from logcluster.testing.devcluster.layout import NodePlan, Settings, render_toml
+from logcluster.testing.devcluster.processes import ProcessState, identify, inherited_environment, log_tail
 
 
 class ChaosProcesses(NodeProcesses):

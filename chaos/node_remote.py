@@ -16,7 +16,7 @@ from chaos.node_faults import FaultsAtStart, link_to_json
 from chaos.node_link_table import End, LinkTable
 from chaos.node_links import Direction
 from chaos.node_process import ChaosProcesses
-from logcluster.devcluster.processes import ProcessState
+from logcluster.testing.devcluster.processes import ProcessState
 
 
 class RemoteFaults:

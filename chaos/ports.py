@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from random import SystemRandom
 from typing import Final
 
-from logcluster.devcluster.layout import FREE_PORT_FIRST, FREE_PORT_LAST, PORT_LAST, PORT_STEP, port_is_free
-from logcluster.devcluster.port_claims import open_claim
 from logcluster.model.errors import InvalidRequest
+from logcluster.testing.devcluster.layout import FREE_PORT_FIRST, FREE_PORT_LAST, PORT_LAST, PORT_STEP, port_is_free
+from logcluster.testing.devcluster.port_claims import open_claim
 
 HOST: Final = "127.0.0.1"
 

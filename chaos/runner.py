@@ -63,12 +63,12 @@ from chaos.workloads import WORKLOADS
 from chaos.workloads.recording import HistoryWriter
 from chaos.workloads.worker import Options
 from logcluster import __version__
-from logcluster.check.history import write_history
 from logcluster.client.client import Client, connect
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX
-from logcluster.devcluster.processes import log_tail
 from logcluster.model.errors import LogClusterError
 from logcluster.model.text import count_text, list_text
+from logcluster.testing.devcluster.processes import log_tail
+from logcluster_sim.check.history import write_history
 
 DRAIN_GRACE_S: Final = 60.0
 PROOF_TIMEOUT_S: Final = 330.0

@@ -1,7 +1,7 @@
 """A run with TLS, the nodes' secret and users: certificates of an authority of its own, a super user, a user for each
 workload with the rights that it needs (`chaos.rights`), a stranger without any, and a bystander whose rights change.
 
-The nodes have a secret in every run: `logcluster.devcluster` makes it. A deployment on Kubernetes already has
+The nodes have a secret in every run: `logcluster.testing.devcluster` makes it. A deployment on Kubernetes already has
 certificates and a super user, which the environment names.
 """
 

@@ -18,6 +18,7 @@ COPY requirements/server.txt requirements/server.txt
 RUN /opt/logcluster/bin/python -m pip install --require-hashes --only-binary :all: -r requirements/server.txt
 COPY pyproject.toml hatch_build.py README.md CHANGELOG.md LICENSE ./
 COPY logcluster logcluster
+COPY logcluster_sim logcluster_sim
 COPY proto proto
 COPY deploy/grafana deploy/grafana
 COPY deploy/helm deploy/helm

@@ -147,14 +147,14 @@ def matches(pattern: re.Pattern[str], *texts: tuple[int, str]) -> Iterator[tuple
 
 # Modules of the package
 
-RIM: Final = ("cli/", "devcluster", "testing/", "__main__.py")
+RIM: Final = ("cli/", "logcluster_sim/cli/", "testing/", "__main__.py")
 """Programs that run outside the simulator, and so may use the machine directly."""
 ADAPTERS: Final[dict[str, tuple[str, ...]]] = {
     "time": ("runtime/clock.py", *RIM),
     "random.": ("runtime/entropy.py", *RIM),
     "secrets": (),
     # As a type in messages and schemas, and not to draw one.
-    "uuid": ("api/kafka/codec/", "sim/workload/kafka/", "schemas/"),
+    "uuid": ("protocols/kafka/codec/", "logcluster_sim/workload/kafka/", "schemas/"),
     "os.urandom": ("runtime/entropy.py",),
     "threading": (
         "runtime/threads.py",
@@ -170,8 +170,8 @@ ADAPTERS: Final[dict[str, tuple[str, ...]]] = {
     "concurrent": ("runtime/disk.py", "runtime/threads.py"),
     "os.register_at_fork": ("runtime/forks.py",),
     "multiprocessing": (),
-    "subprocess": ("schemas/formats/protoc.py", "sim/campaign.py", *RIM),
-    "signal": ("node/program.py", "sim/watchdog.py", *RIM),
+    "subprocess": ("schemas/formats/protoc.py", "logcluster_sim/campaign.py", *RIM),
+    "signal": ("logcluster_sim/watchdog.py", *RIM),
     "socket": ("rpc/", *RIM),
     "asyncio.create_task": ("runtime/scope.py",),
     "asyncio.ensure_future": (),
@@ -192,14 +192,14 @@ PLAIN_LOGGING: Final = (
     "cli/client_advice.py",
     "cli/worker/",
     "worker.py",
-    "sim/",
-    "observability/logs.py",
+    "logcluster_sim/",
+    "runtime/logs.py",
     "runtime/event_log.py",
 )
 """The client library and its applications, and code that filters, parses or creates log records."""
 LOG_READS: Final = {"offset_for_timestamp", "newest_timestamp", "may_concern", "read_tail"}
 DIRECT_OUTPUT: Final = re.compile(r"typer\.s?echo\(|(?<![\w.])print\(|sys\.std(out|err)\.write\(")
-LOCAL_ONLY: Final = ("cli/dev", "devcluster/", "cli/root.py")
+LOCAL_ONLY: Final = ("cli/dev", "testing/devcluster/", "cli/root.py")
 ACCEPTED: Final = re.compile(r"(?i)\baccepts? (?:the|several|queue) \w+|(?:is|are) (?:still )?accepted")
 ERROR_NAME: Final = r"[\w.]*(error|failure|refusal|cause|exception)_*"
 ERROR_TEXT: Final = re.compile(
@@ -207,7 +207,7 @@ ERROR_TEXT: Final = re.compile(
     r"(\.lower\(\)| or '')?"
 )
 TEXT_READERS: Final = {
-    "api/cloud/sqs/codecs.py": "msgspec",
+    "protocols/sqs/listener/aws/codecs.py": "msgspec",
     "apps/apply/toml_reader.py": "tomllib",
     "client/handlers.py": "asyncio",
     "codecs/pydantic_codec.py": "pydantic",
@@ -303,7 +303,7 @@ def log_reads(file: File) -> Findings:
 
 def output(file: File) -> Findings:
     """Commands print only through the module that escapes control characters."""
-    if file.module.startswith(("cli/", "overview/")) and file.module != "cli/terminal.py":
+    if file.module.startswith(("cli/", "logcluster_sim/cli/", "apps/overview/")) and file.module != "cli/terminal.py":
         for line, _ in matches(DIRECT_OUTPUT, (1, file.text)):
             yield line, "print with logcluster.cli.terminal.echo, with one argument per line"
 
@@ -351,8 +351,8 @@ def error_texts(file: File) -> Findings:
 
 CIRCLE_MARK: Final = "# import circle: "
 """With a reason, on the line above an import, it accepts the circles that this import closes."""
-NOT_IN_CIRCLES: Final = ("__init__.py", "sim/")
-"""The package's lazy public names, and the simulator."""
+PUBLIC_NAMES: Final = f"{PACKAGE}__init__.py"
+"""It imports each name only when that is first used."""
 
 
 class Import(NamedTuple):
@@ -366,7 +366,7 @@ class Import(NamedTuple):
 
 def imports_of(file: File) -> list[Import]:
     """All imports of a hand-written module of the package, also those in functions and under `TYPE_CHECKING`."""
-    if not re.fullmatch(rf"{PACKAGE}.*\.py", file.name) or file.module.startswith(NOT_IN_CIRCLES):
+    if not re.fullmatch(rf"{PACKAGE}.*\.py", file.name) or file.name == PUBLIC_NAMES:
         return []
     lines = ["", *file.text.splitlines()]
     if GENERATED in "".join(lines[:2]):
@@ -512,7 +512,7 @@ def named_files(file: File) -> Findings:
 
 NOT_PLANTED: Final = r"(?!tests/unit/test_conventions\.py)"
 RULES: Final[dict[str, tuple[Callable[[File], Findings], ...]]] = {
-    r"logcluster/.*\.py": (
+    r"logcluster(_sim)?/.*\.py": (
         docstrings,
         adapters,
         loggers,

@@ -9,8 +9,8 @@ import re
 import sys
 from pathlib import Path
 
-from logcluster.sim.ablations import ABLATIONS, known_seeds
-from logcluster.sim.run import RunOptions, run_seed
+from logcluster_sim.ablations import ABLATIONS, known_seeds
+from logcluster_sim.run import RunOptions, run_seed
 
 SEEDS_MAX = 200
 

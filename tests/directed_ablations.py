@@ -61,7 +61,7 @@ def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
 @pytest.fixture(autouse=True)
 def _ablation(request: pytest.FixtureRequest) -> Iterator[pytest.Mark]:
     # Imported with this plugin, the product would have its assertions rewritten, and then differ from its source.
-    from logcluster.sim.ablations.marks import disabled
+    from logcluster_sim.ablations.marks import disabled
 
     (name,) = request.param.args
     if name in _caught:

@@ -17,8 +17,8 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from logcluster.devcluster.layout import free_ports
 from logcluster.runtime.entropy import SystemEntropy
+from logcluster.testing.devcluster.layout import free_ports
 
 HERE = Path(__file__).parent
 BROKERS = 3

@@ -14,9 +14,9 @@ from urllib.request import ProxyHandler, build_opener
 import logcluster
 from logcluster import Acl, AclOperation, ResourceType
 from logcluster.config.pools import SHARE_DIVISORS
-from logcluster.devcluster.cluster import NodeProcesses
-from logcluster.devcluster.layout import dev_ports, plan_nodes
 from logcluster.model.limits import KIB, MIB
+from logcluster.testing.devcluster.cluster import NodeProcesses
+from logcluster.testing.devcluster.layout import dev_ports, plan_nodes
 
 HOST = "127.0.0.1"
 PASSWORD = "bench-password"

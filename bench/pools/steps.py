@@ -19,9 +19,9 @@ from support.amqp_socket import publish_frames
 
 from bench.pools.broker import Broker
 from bench.pools.wire import Amqp, Kafka, Mqtt, Refused, batch, fetch
-from logcluster.api.amqp.methods import Basic, Channel, Confirm, Exchange, Queue, encode
 from logcluster.core.mqtt.codec.packets import Unsubscribe
 from logcluster.model.limits import MIB
+from logcluster.protocols.amqp.methods import Basic, Channel, Confirm, Exchange, Queue, encode
 from logcluster.record.compression import Compression
 
 Action = Callable[[Broker], Awaitable[None]]

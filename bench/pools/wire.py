@@ -17,15 +17,15 @@ from kafka.protocol.producer import ProduceRequest
 from support.sim.port_clients import SERVED, AmqpClient, KafkaClient, MqttClient, PortClient
 
 from bench.pools.broker import HOST, PASSWORD, Broker
-from logcluster.api.amqp.methods import Basic, Channel, Connection
 from logcluster.core.mqtt.codec import packets
-from logcluster.core.mqtt.codec.decoding import decode
-from logcluster.core.mqtt.codec.encoding import encode
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.core.rights.scram import RememberingClient
+from logcluster.protocols.amqp.methods import Basic, Channel, Connection
+from logcluster.protocols.mqtt.core.decoding import decode
+from logcluster.protocols.mqtt.core.encoding import encode
 from logcluster.record.builder import build_batch
-from logcluster.sim.workload.kafka.connection import response_of
-from logcluster.sim.workload.mqtt.packets import SESSION_EXPIRY
+from logcluster_sim.workload.kafka.connection import response_of
+from logcluster_sim.workload.mqtt.packets import SESSION_EXPIRY
 
 KAFKA_ATTEMPTS = 15
 _scram_keys = {}

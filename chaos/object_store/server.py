@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from chaos.interfaces import FaultFailed
 from chaos.parents import bound_to_parent
 from chaos.ports import DEFAULT_PORTS, PortRange
-from logcluster.devcluster.processes import log_tail
+from logcluster.testing.devcluster.processes import log_tail
 
 KEY: Final = "dummy"
 SECRET: Final = "dummy-secret"

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Final
 
 from chaos.workloads.recording import HistoryWriter
-from logcluster.check.build import sends_of, txn_sends
-from logcluster.check.history import Event
 from logcluster.client.client import Client
-from logcluster.workloads.records import key_of
-from logcluster.workloads.voice import Voice
+from logcluster_sim.check.build import sends_of, txn_sends
+from logcluster_sim.check.history import Event
+from logcluster_sim.recording.records import key_of
+from logcluster_sim.recording.voice import Voice
 
 _WRITES: Final = frozenset({"send", "txn"})
 _PROGRESS: Final = frozenset({"commit", "settle"})

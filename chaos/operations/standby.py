@@ -16,8 +16,8 @@ from chaos.processes import ClientProcesses
 from chaos.targets.processes import ProcessTarget
 from logcluster.apps.standby import read_status
 from logcluster.client.client import connect
-from logcluster.devcluster.processes import log_tail
 from logcluster.model.errors import LogClusterError
+from logcluster.testing.devcluster.processes import log_tail
 
 CATCH_UP_TIMEOUT_S: Final = 180
 PROMOTE_TIMEOUT_S: Final = 120

@@ -8,9 +8,9 @@ from chaos.report.excerpts import AROUND_NS, Excerpt
 from chaos.report.markup import Safe, tag
 from chaos.report.reading import Run
 from chaos.report.wording import moment, wall_clock
-from logcluster.check.checker import rules
-from logcluster.check.report import render_event
 from logcluster.model.text import count_text
+from logcluster_sim.check.checker import rules
+from logcluster_sim.check.report import render_event
 
 
 def anomaly_section(excerpt: Excerpt, run: Run, begin_ns: int) -> Safe:

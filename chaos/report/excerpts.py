@@ -16,8 +16,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from chaos.report.cluster import Fault
-from logcluster.check.history import Event
-from logcluster.check.registry import Anomaly
+from logcluster_sim.check.history import Event
+from logcluster_sim.check.registry import Anomaly
 
 AROUND_NS = 200_000_000
 LINES_MAX = 80

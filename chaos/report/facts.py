@@ -10,7 +10,7 @@ from chaos.report.analysis import PROBE_NS_MAX, Figures, Tally
 from chaos.report.cluster import Fault
 from chaos.report.reading import Record
 from chaos.report.wording import percent
-from logcluster.check.registry import Anomaly
+from logcluster_sim.check.registry import Anomaly
 
 FORMAT = 1
 _MS_NS = 1_000_000

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from sys import intern
 from typing import Any, Literal, NamedTuple
 
-from logcluster.check.history import Event
+from logcluster_sim.check.history import Event
 
 PROBE_PREFIX = "probe"
 """Clients whose name begins so write once a second to every partition; availability is made of what they are told."""

@@ -21,9 +21,9 @@ from chaos.report.tiles import Tile, tiles_of
 from chaos.report.timeline import timeline
 from chaos.report.verdicts import VERDICTS, Verdict
 from chaos.report.wording import count, duration, wall_date
-from logcluster.check.history import Event
-from logcluster.check.registry import Anomaly
 from logcluster.model.text import count_text
+from logcluster_sim.check.history import Event
+from logcluster_sim.check.registry import Anomaly
 
 _STYLE = Path(__file__).with_name("page.css")
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'"

@@ -16,7 +16,7 @@ from chaos.interfaces import RunFiles
 from chaos.report.cluster import Fault, PartitionStates, pair_faults
 from chaos.report.gaps import GapBounds
 from chaos.report.memory import Trend, memory_trends
-from logcluster.check.history import Event, HistoryFormatError, decode_event
+from logcluster_sim.check.history import Event, HistoryFormatError, decode_event
 
 
 @dataclass(frozen=True, slots=True)

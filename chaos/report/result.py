@@ -49,10 +49,10 @@ from chaos.report.plots import draw_plots
 from chaos.report.reading import Bounds, Record, read_events, read_record
 from chaos.report.verdicts import VERDICTS, Verdict, worst
 from chaos.report.wording import milliseconds, percent
-from logcluster.check.checker import rules
-from logcluster.check.registry import Anomaly
-from logcluster.check.report import Report
 from logcluster.model.text import count_text
+from logcluster_sim.check.checker import rules
+from logcluster_sim.check.registry import Anomaly
+from logcluster_sim.check.report import Report
 
 ANOMALIES_SHOWN_MAX = 40
 

@@ -11,8 +11,8 @@ from chaos.report.gaps import UNEXPLAINED
 from chaos.report.losses import WRITE, Losses, verdict_of
 from chaos.report.reading import Record
 from chaos.report.wording import count, milliseconds, percent
-from logcluster.check import message_checks, mqtt_checks, queue_checks, sqs_checks
 from logcluster.model.text import count_text
+from logcluster_sim.check import message_checks, mqtt_checks, queue_checks, sqs_checks
 
 QUEUE_RULES = tuple(name for check in queue_checks.CHECKS for name in check.rules)
 MESSAGE_RULES = tuple(

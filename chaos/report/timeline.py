@@ -21,7 +21,7 @@ from chaos.report.panels import (
     draw_writes,
 )
 from chaos.report.wording import milliseconds, moment
-from logcluster.check.history import Event
+from logcluster_sim.check.history import Event
 
 PARTITIONS_SHOWN_MAX = 24
 _LEADERS_DRAWN_MAX = 40

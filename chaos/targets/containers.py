@@ -21,9 +21,9 @@ from chaos.interfaces import CAPABILITIES, CLIENTS, Capability, ClusterOptions, 
 from chaos.node_link_table import End
 from chaos.targets.base import NO_PACKET_FILTER, STORE_ON_LOOPBACK, capabilities, empty, flip_bit
 from logcluster.config import environment_variables
-from logcluster.devcluster.layout import machine_name
-from logcluster.devcluster.probe import readiness_at
 from logcluster.runtime.entropy import SystemEntropy
+from logcluster.testing.devcluster.layout import machine_name
+from logcluster.testing.devcluster.probe import readiness_at
 
 GRPC_PORT: Final = 7070
 LANE_PORT: Final = 7071

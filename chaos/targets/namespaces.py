@@ -22,8 +22,8 @@ from chaos.node_links import PREFIX_VARIABLE, address_of
 from chaos.node_process import ChaosProcesses
 from chaos.targets.base import STORE_ON_LOOPBACK, capabilities
 from chaos.targets.processes import ProcessTarget
-from logcluster.devcluster.layout import NodePlan
-from logcluster.devcluster.probe import PROBE_TIMEOUT_MS, Readiness, readiness
+from logcluster.testing.devcluster.layout import NodePlan
+from logcluster.testing.devcluster.probe import PROBE_TIMEOUT_MS, Readiness, readiness
 
 RESET_S: Final = 0.2
 """How long a reset link answers with resets."""

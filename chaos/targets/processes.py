@@ -41,11 +41,11 @@ from chaos.targets.base import (
     take_space,
     why_no_mounts,
 )
-from logcluster.devcluster.layout import NodePlan, dev_ports, plan_added_node, plan_nodes
-from logcluster.devcluster.processes import ProcessState, log_tail, send_signal
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.entropy import SystemEntropy
+from logcluster.testing.devcluster.layout import NodePlan, dev_ports, plan_added_node, plan_nodes
+from logcluster.testing.devcluster.processes import ProcessState, log_tail, send_signal
 
 READY_TIMEOUT_MS: Final = 90_000
 CONTROL_UP_TIMEOUT_MS: Final = 60_000

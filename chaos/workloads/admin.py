@@ -16,8 +16,8 @@ from chaos.workloads.worker import Count, Options, Positive, TopicSpec, Worker
 from logcluster.client.client import Client
 from logcluster.model.errors import LogClusterError
 from logcluster.model.routing.entries import Policy
-from logcluster.workloads.administering import change, delete_records, elect_leaders, list_ends
-from logcluster.workloads.producing import send
+from logcluster_sim.recording.administering import change, delete_records, elect_leaders, list_ends
+from logcluster_sim.recording.producing import send
 
 SEGMENT_MS_CHOICES: Final = (100, 1_000, 10_000, 3_600_000)
 WRITTEN_PARTITIONS_MAX: Final = 20

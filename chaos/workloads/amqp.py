@@ -9,8 +9,8 @@ from typing import Final
 
 from chaos.workloads.worker import Count, Options, Worker
 from logcluster.client.client import Client
-from logcluster.devcluster.layout import NodePorts
-from logcluster.workloads.voice import Operation, Voice
+from logcluster.testing.devcluster.layout import NodePorts
+from logcluster_sim.recording.voice import Operation, Voice
 
 PREFIX: Final = "chaos."
 TOPIC_PREFIX: Final = f"amqp.{PREFIX}"

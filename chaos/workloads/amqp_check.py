@@ -11,8 +11,8 @@ from typing import ClassVar, Final
 from chaos.histories import events_of
 from chaos.workloads.amqp import DEAD_QUEUE, TASK_QUEUE, WORK_QUEUES
 from chaos.workloads.worker import Count, Options, Positive, Worker
-from logcluster.check.message_checks import Messages
 from logcluster.client.client import Client
+from logcluster_sim.check.message_checks import Messages
 
 LOOK_MS: Final = 2_000
 

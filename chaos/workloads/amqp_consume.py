@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from chaos.workloads.amqp import DEAD_QUEUE, WORK_QUEUES
 from chaos.workloads.amqp_pika import POISON, PikaOptions, PikaWorker
 from chaos.workloads.worker import Options, Positive, Probability
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.voice import Voice
 
 if TYPE_CHECKING:
     from chaos.foreign.pika_session import PikaSession

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.workloads.amqp import DEAD_QUEUE, PREFIX, WORK_QUEUES, AmqpOptions, AmqpWorker
 from chaos.workloads.worker import Positive
 from logcluster.client.client import Client
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.voice import Voice
 
 if TYPE_CHECKING:
     from chaos.foreign.pika_session import PikaSession

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from chaos.workloads.amqp import DEAD_QUEUE, PREFIX, WORK_QUEUES, begin_publish
 from chaos.workloads.amqp_pika import EVERY_QUEUE, EXCHANGE, POISON, PikaOptions, PikaWorker
 from chaos.workloads.worker import Count, Options, Positive, Probability
-from logcluster.workloads.voice import Operation, Voice
+from logcluster_sim.recording.voice import Operation, Voice
 
 if TYPE_CHECKING:
     from chaos.foreign.pika_session import PikaSession

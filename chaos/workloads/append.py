@@ -15,9 +15,9 @@ from chaos.workloads.worker import Count, Options, Positive, Probability, Worker
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
 from logcluster.runtime.scope import TaskScope
-from logcluster.workloads.producing import PendingSend, can_choose_partition, send_many, send_nowait, settle
-from logcluster.workloads.records import OutgoingRecord
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.producing import PendingSend, can_choose_partition, send_many, send_nowait, settle
+from logcluster_sim.recording.records import OutgoingRecord
+from logcluster_sim.recording.voice import Voice
 
 COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 BUFFER_PAUSE_MS: Final = 10

@@ -20,9 +20,9 @@ from chaos.workloads.worker import Count, Options, Positive, Worker
 from logcluster.client.client import Client
 from logcluster.model.internal_topics import STANDBY_JOURNAL_TOPIC
 from logcluster.model.names import DEAD_LETTER_TOPICS
-from logcluster.workloads.consuming import drain
-from logcluster.workloads.records import key_of, names_of
-from logcluster.workloads.voice import Operation
+from logcluster_sim.recording.consuming import drain
+from logcluster_sim.recording.records import key_of, names_of
+from logcluster_sim.recording.voice import Operation
 
 STUCK_MS: Final = 10_000
 OTHER_FORMATS: Final = (DEAD_LETTER_TOPICS, "amqp.", "sqs.")

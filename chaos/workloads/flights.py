@@ -18,10 +18,10 @@ from chaos.workloads.flight_records import (
 )
 from chaos.workloads.transacting import End, Transacting
 from chaos.workloads.worker import Options, Positive
-from logcluster.check.payload import decode_or_mark, encode
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
-from logcluster.workloads.records import key_of
+from logcluster_sim.check.payload import decode_or_mark, encode
+from logcluster_sim.recording.records import key_of
 
 TRANSACTIONAL_ID: Final = "flights"
 

@@ -11,8 +11,8 @@ from chaos.foreign.conversation import ForeignClient, ForeignError
 from chaos.workloads.foreign import ForeignOptions, ForeignWorker, as_text
 from chaos.workloads.worker import Count, Options, Positive, Probability
 from logcluster.client.client import Client
-from logcluster.workloads.records import key_of
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.records import key_of
+from logcluster_sim.recording.voice import Voice
 
 META: Final[dict[str, Any]] = {"acks": "all", "idempotent": True}
 

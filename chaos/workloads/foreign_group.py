@@ -13,9 +13,9 @@ from chaos.workloads.foreign import ForeignOptions, ForeignWorker, as_bytes
 from chaos.workloads.worker import Count, Options, Positive, Probability
 from logcluster.client.client import Client
 from logcluster.client.records import ConsumerRecord
-from logcluster.workloads.consuming import polled
-from logcluster.workloads.records import key_of
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.consuming import polled
+from logcluster_sim.recording.records import key_of
+from logcluster_sim.recording.voice import Voice
 
 
 class ForeignGroupOptions(ForeignOptions, frozen=True, kw_only=True):

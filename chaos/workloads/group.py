@@ -20,8 +20,8 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.clock import block_ms
 from logcluster.runtime.scope import TaskScope
-from logcluster.workloads.consuming import polled
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.consuming import polled
+from logcluster_sim.recording.voice import Voice
 
 
 class GroupOptions(Options, frozen=True, kw_only=True):

@@ -19,8 +19,8 @@ from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.group.membership import LEAVE_EPOCH, AssignedPartition
 from logcluster.model.errors import LogClusterError, OffsetOutOfRange
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
-from logcluster.workloads.records import key_of
-from logcluster.workloads.voice import Operation, Voice
+from logcluster_sim.recording.records import key_of
+from logcluster_sim.recording.voice import Operation, Voice
 
 
 def item_key(item: AssignedPartition) -> str:

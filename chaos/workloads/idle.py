@@ -16,8 +16,8 @@ from logcluster.client.producer import Producer
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
 from logcluster.runtime.scope import TaskScope
-from logcluster.workloads.producing import send
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.producing import send
+from logcluster_sim.recording.voice import Voice
 
 LOOK_MS: Final = 20
 

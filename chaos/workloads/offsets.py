@@ -16,7 +16,7 @@ from chaos.workloads.worker import Count, Options, Positive, Worker
 from logcluster.client.admin.groups import GroupAdmin
 from logcluster.client.client import Client
 from logcluster.model.errors import LogClusterError
-from logcluster.workloads.records import key_of
+from logcluster_sim.recording.records import key_of
 
 OFFSET_MAX: Final = 1 << 40
 

@@ -15,9 +15,9 @@ from logcluster.client.client import Client
 from logcluster.client.producer import Producer
 from logcluster.model.errors import LogClusterError
 from logcluster.runtime.scope import TaskScope
-from logcluster.workloads.producing import send
-from logcluster.workloads.records import key_of
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.producing import send
+from logcluster_sim.recording.records import key_of
+from logcluster_sim.recording.voice import Voice
 
 LOOK_INTERVAL_MS: Final = 5_000
 """How often partitions are looked for that were added."""

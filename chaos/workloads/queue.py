@@ -16,7 +16,7 @@ from chaos.workloads.worker import Count, Options, Positive, Probability, Worker
 from logcluster.client.client import Client
 from logcluster.client.queue.delivery import Delivery
 from logcluster.client.queue.queue import Queue
-from logcluster.workloads.queueing import JobRecorder
+from logcluster_sim.recording.queueing import JobRecorder
 
 
 class QueueOptions(Options, frozen=True, kw_only=True):

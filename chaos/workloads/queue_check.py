@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 from chaos.workloads.worker import Options, Positive, Worker
 from logcluster.client.admin.queue_descriptions import QueueFacts
 from logcluster.client.client import Client
-from logcluster.workloads.records import key_of
+from logcluster_sim.recording.records import key_of
 
 LOOK_MS = 200
 LEFT_SHOWN = 10

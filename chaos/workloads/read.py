@@ -16,9 +16,9 @@ from logcluster.client.client import Client
 from logcluster.client.consumer import Consumer
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import OffsetOutOfRange
-from logcluster.workloads.consuming import poll, read_assigned
-from logcluster.workloads.records import key_of
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.consuming import poll, read_assigned
+from logcluster_sim.recording.records import key_of
+from logcluster_sim.recording.voice import Voice
 
 BATCHES_SHARE: Final = 0.15
 """Of assignments that are read batch by batch; the others take what comes within some time."""

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from chaos.workloads.records import companions_of
-from logcluster.check.history import Event, EventType, encode_event
 from logcluster.client.records import ConsumerRecord
-from logcluster.workloads.records import verified_value
-from logcluster.workloads.voice import Operation
+from logcluster_sim.check.history import Event, EventType, encode_event
+from logcluster_sim.recording.records import verified_value
+from logcluster_sim.recording.voice import Operation
 
 FLUSH_INTERVAL_MS: Final = 50
 

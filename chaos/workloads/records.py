@@ -10,9 +10,9 @@ from __future__ import annotations
 import random
 from typing import Final
 
-from logcluster.check.payload import encode
 from logcluster.runtime.clock import Clock
-from logcluster.workloads.records import OutgoingRecord, SentRecord
+from logcluster_sim.check.payload import encode
+from logcluster_sim.recording.records import OutgoingRecord, SentRecord
 
 KEY_COUNT: Final = 24
 

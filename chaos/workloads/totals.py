@@ -12,7 +12,6 @@ from typing import Any, ClassVar
 from chaos.workloads.flight_records import Total, read_flight, read_partition, read_total, total_value
 from chaos.workloads.transacting import End, Transacting
 from chaos.workloads.worker import Options, Positive
-from logcluster.check.payload import decode_or_mark, encode
 from logcluster.client.client import Client
 from logcluster.client.group.consumer import GroupConsumer
 from logcluster.client.producer import Producer
@@ -20,9 +19,10 @@ from logcluster.client.records import ConsumerRecord
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicPartition
-from logcluster.workloads.consuming import poll, polled
-from logcluster.workloads.records import key_of
-from logcluster.workloads.voice import Voice
+from logcluster_sim.check.payload import decode_or_mark, encode
+from logcluster_sim.recording.consuming import poll, polled
+from logcluster_sim.recording.records import key_of
+from logcluster_sim.recording.voice import Voice
 
 Totals = dict[str, Total]
 

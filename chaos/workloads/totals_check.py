@@ -10,9 +10,9 @@ from typing import ClassVar
 
 from chaos.workloads.flight_records import FLIGHTS, Total, add_up, read_total, source
 from chaos.workloads.worker import Options, Positive, Worker
-from logcluster.check.payload import decode_or_mark
 from logcluster.client.client import Client
 from logcluster.client.consumer import Consumer
+from logcluster_sim.check.payload import decode_or_mark
 
 POLL_MS = 200
 

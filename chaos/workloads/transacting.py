@@ -16,7 +16,7 @@ from logcluster.client.futures import RecordFuture
 from logcluster.client.producer import Producer
 from logcluster.client.transactions.transaction import Transaction
 from logcluster.model.errors import LogClusterError, ProducerFenced
-from logcluster.workloads.voice import Operation
+from logcluster_sim.recording.voice import Operation
 
 ASK_AGAIN_MAX: Final = 20
 

@@ -25,7 +25,7 @@ from logcluster.client.client import Client
 from logcluster.client.metadata_cache import TopicFacts
 from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
 from logcluster.runtime.clock import SystemClock
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.voice import Voice
 
 RECONNECT_DELAY_MS_MAX: Final = 200
 REST_SLICE_MS: Final = 100

@@ -1,4 +1,4 @@
-"""Write the dashboards of `logcluster.metrics.dashboards` as JSON beside this file, for Grafana to import or provision.
+"""Write the dashboards of `deploy.grafana.dashboards` as JSON beside this file, for Grafana to import or provision.
 
     python deploy/grafana/generate.py [--check]
 
@@ -11,7 +11,7 @@ import json
 import sys
 from pathlib import Path
 
-from logcluster.metrics.dashboards import DASHBOARDS
+from deploy.grafana.dashboards import DASHBOARDS
 
 FOLDER = Path(__file__).parent
 

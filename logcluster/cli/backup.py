@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from logcluster.apps.overview.text import span_text
 from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
 from logcluster.cli.connection import open_client
@@ -19,7 +20,6 @@ from logcluster.cli.output import done, note, print_json, print_table, progress,
 from logcluster.cli.positions import say_local_day, time_ms
 from logcluster.cli.values import duration_ms, settings_map
 from logcluster.model.text import count_text, format_size
-from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
     from logcluster.apps.backup import BackupStatus, Progress

@@ -139,9 +139,9 @@ def complete_brokers(context: typer.Context, incomplete: str) -> Offered:
 
 def complete_local_brokers(context: typer.Context, incomplete: str) -> Offered:
     """Brokers of the local cluster, by its directory: they need not run."""
-    from logcluster.devcluster.directory import chosen_directory
-    from logcluster.devcluster.state import DevCluster
     from logcluster.model.errors import LogClusterError
+    from logcluster.testing.devcluster.directory import chosen_directory
+    from logcluster.testing.devcluster.state import DevCluster
 
     try:
         cluster = DevCluster.load(Path(context.params.get("data") or chosen_directory()))

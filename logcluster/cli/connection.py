@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
+from logcluster.apps.overview.text import partition_state
 from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import with_node_login
 from logcluster.cli.passwords import login_options
 from logcluster.client.profiles.settings import addresses_in
-from logcluster.overview.text import partition_state
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import ConfigValue
@@ -32,7 +32,7 @@ def bootstrap_of(settings: Settings) -> str:
     """
     if settings.has_bootstrap:
         return settings.bootstrap
-    from logcluster.devcluster.state import running_with
+    from logcluster.testing.devcluster.state import running_with
 
     return ",".join(running_with(settings.bootstrap)) or settings.bootstrap
 
@@ -41,11 +41,11 @@ def registry_url_of(settings: Settings) -> str | None:
     """Return the URL of the configured schema registry, or else that of the running dev cluster with this address."""
     if settings.registry_url is not None:
         return settings.registry_url
-    from logcluster.devcluster.directory import STATE_FILE, chosen_directory
+    from logcluster.testing.devcluster.directory import STATE_FILE, chosen_directory
 
     if not os.path.exists(chosen_directory() / STATE_FILE):
         return None
-    from logcluster.devcluster.state import registry_url_with
+    from logcluster.testing.devcluster.state import registry_url_with
 
     return registry_url_with(addresses_in(settings.bootstrap))
 
@@ -105,8 +105,8 @@ async def client_within(settings: Settings, *, pause_ms: int = 0) -> AsyncIterat
 
 async def _offline_coordinators(client: Client) -> Iterable[str]:
     """A likely cause of a timeout, if the cluster tells it at once."""
+    from logcluster.apps.overview.coordinators import offline_coordinators
     from logcluster.model.errors import LogClusterError
-    from logcluster.overview.coordinators import offline_coordinators
 
     with suppress(LogClusterError, TimeoutError):
         async with asyncio.timeout(DIAGNOSIS_TIMEOUT_MS / 1000):

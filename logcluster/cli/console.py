@@ -26,8 +26,8 @@ from logcluster.cli.web_server import (
 
 if TYPE_CHECKING:
     from logcluster.apps.console.access.viewer import Connect, Credentials
+    from logcluster.apps.overview.node_pages import NodePages
     from logcluster.client.client import Client
-    from logcluster.overview.node_pages import NodePages
 
 DEFAULT_PORT: Final = 7078
 REQUEST_TIMEOUT_MS: Final = 10_000

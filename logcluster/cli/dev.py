@@ -36,7 +36,7 @@ from logcluster.client.profiles.settings import BOOTSTRAP_DEFAULT
 from logcluster.model.text import count_text
 
 if TYPE_CHECKING:
-    from logcluster.devcluster.state import DevCluster
+    from logcluster.testing.devcluster.state import DevCluster
 
 app = new_group("Run a local cluster for development and testing.")
 
@@ -58,7 +58,7 @@ NodeArgument = Annotated[
 
 
 def _directory(data: Path | None) -> Path:
-    from logcluster.devcluster.directory import chosen_directory
+    from logcluster.testing.devcluster.directory import chosen_directory
 
     return data.expanduser().resolve() if data is not None else chosen_directory()
 
@@ -124,9 +124,9 @@ async def up(
     automatically. Otherwise, set `LOGCLUSTER_BOOTSTRAP` as the output shows. Applications connect to the addresses on
     the `bootstrap` line.
     """
-    from logcluster.devcluster.growth import open_or_create
-    from logcluster.devcluster.state import locked
     from logcluster.runtime.clock import perf_counter_ns
+    from logcluster.testing.devcluster.growth import open_or_create
+    from logcluster.testing.devcluster.state import locked
 
     rack_names = None if racks is None else [_rack(name, "--racks") for name in racks.split(",")]
     directory = _directory(data)
@@ -184,8 +184,8 @@ async def add(
     --set options of the last `dev up`. It has no replicas until you create topics or run `cluster rebalance`. It can
     take over the vote of a node that is decommissioned. A local cluster has at most 32 brokers.
     """
-    from logcluster.devcluster.cluster import start_timeout_ms
-    from logcluster.devcluster.growth import add_brokers
+    from logcluster.testing.devcluster.cluster import start_timeout_ms
+    from logcluster.testing.devcluster.growth import add_brokers
 
     with _loaded(data) as cluster:
         if len(cluster.processes.members) + nodes > NODES_MAX:
@@ -235,9 +235,9 @@ async def _stay(directory: Path, stop_requested: asyncio.Event) -> None:
 
     The state file is read again each time, because other `logcluster dev` commands start and stop brokers meanwhile.
     """
-    from logcluster.devcluster.processes import ProcessState
-    from logcluster.devcluster.state import DevCluster, locked
     from logcluster.model.errors import NotFound
+    from logcluster.testing.devcluster.processes import ProcessState
+    from logcluster.testing.devcluster.state import DevCluster, locked
 
     while not stop_requested.is_set():
         try:
@@ -274,7 +274,7 @@ async def _start_all(
     detach: bool,
 ) -> dict[int, str]:
     """Start the nodes and applications. Returns the change of the voters that each node still waits for, if any."""
-    from logcluster.devcluster.cluster import start_timeout_ms
+    from logcluster.testing.devcluster.cluster import start_timeout_ms
 
     await cluster.stop_applications()  # those of a run whose brokers were all killed
     processes, cluster.overrides = cluster.processes, overrides
@@ -345,7 +345,7 @@ async def _report_up(
 
 def _hint_prefix(cluster: DevCluster) -> str:
     """Return the environment assignment that commands need to find this cluster, or an empty string."""
-    from logcluster.devcluster.state import running_with
+    from logcluster.testing.devcluster.state import running_with
 
     found = running_with(BOOTSTRAP_DEFAULT)
     is_found = bool(found) and set(found) <= set(cluster.bootstrap_servers.split(","))
@@ -357,7 +357,7 @@ def _hint_prefix(cluster: DevCluster) -> str:
 
 
 def _data_option(directory: Path) -> str:
-    from logcluster.devcluster.directory import default_directory
+    from logcluster.testing.devcluster.directory import default_directory
 
     return "" if directory.resolve() == default_directory().resolve() else f" --data {shlex.quote(str(directory))}"
 
@@ -377,8 +377,8 @@ def _hints_for(directory: Path) -> Iterator[None]:
 
 
 async def _status_rows(cluster: DevCluster) -> list[dict[str, object]]:
-    from logcluster.devcluster.probe import readiness
-    from logcluster.devcluster.processes import ProcessState
+    from logcluster.testing.devcluster.probe import readiness
+    from logcluster.testing.devcluster.processes import ProcessState
 
     rows: list[dict[str, object]] = []
     for plan in cluster.processes.members:
@@ -412,7 +412,7 @@ async def status(settings: Settings, data: DataOption = None) -> None:
 
     Exits with code 5 if any broker is not ready. Decommissioned brokers are left out.
     """
-    from logcluster.devcluster.state import DevCluster
+    from logcluster.testing.devcluster.state import DevCluster
 
     cluster = DevCluster.load(_directory(data))
     # The JSON form is a list of brokers, so each of them carries the applications' addresses.
@@ -458,9 +458,9 @@ async def kill(
 
 
 async def _kill_machine(settings: Settings, machine: int, data: Path | None) -> None:
-    from logcluster.devcluster.layout import machine_name
-    from logcluster.devcluster.processes import ProcessState
     from logcluster.model.errors import InvalidRequest, NotFound
+    from logcluster.testing.devcluster.layout import machine_name
+    from logcluster.testing.devcluster.processes import ProcessState
 
     name = machine_name(machine)
     with _loaded(data) as cluster:
@@ -548,8 +548,8 @@ async def down(
     Brokers receive SIGTERM, and SIGKILL if they are still running after --timeout (default: 15s). The data is kept
     unless --purge is given.
     """
-    from logcluster.devcluster.cluster import STOP_TIMEOUT_MS
-    from logcluster.devcluster.processes import ProcessState
+    from logcluster.testing.devcluster.cluster import STOP_TIMEOUT_MS
+    from logcluster.testing.devcluster.processes import ProcessState
 
     timeout_ms = settings.timeout_ms if settings.has_timeout else STOP_TIMEOUT_MS
     with _loaded(data) as cluster:
@@ -578,7 +578,7 @@ async def down(
 
 def _delete(cluster: DevCluster) -> None:
     """Delete what `dev up` made, and nothing else that may lie in the directory."""
-    from logcluster.devcluster.directory import STATE_FILE
+    from logcluster.testing.devcluster.directory import STATE_FILE
 
     cluster.processes.remove_files()
     for application in cluster.applications.values():
@@ -589,7 +589,7 @@ def _delete(cluster: DevCluster) -> None:
 @contextmanager
 def _loaded(data: Path | None) -> Iterator[DevCluster]:
     """The dev cluster of a directory, under its lock."""
-    from logcluster.devcluster.state import DevCluster, locked
+    from logcluster.testing.devcluster.state import DevCluster, locked
 
     directory = _directory(data)
     DevCluster.load(directory)

@@ -10,8 +10,8 @@ from logcluster.cli.output import note
 from logcluster.model.errors import InvalidConfig, InvalidRequest, LogClusterError, NotReady
 
 if TYPE_CHECKING:
-    from logcluster.devcluster.applications import Application
-    from logcluster.devcluster.state import DevCluster
+    from logcluster.testing.devcluster.applications import Application
+    from logcluster.testing.devcluster.state import DevCluster
 
 
 def spawn_applications(cluster: DevCluster, names: list[str], *, ends_with_caller: bool) -> None:
@@ -40,7 +40,7 @@ async def await_applications(cluster: DevCluster, *, timeout_ms: int, is_stoppin
 
 
 def _options(cluster: DevCluster, name: str) -> list[str]:
-    from logcluster.devcluster.applications import client_options
+    from logcluster.testing.devcluster.applications import client_options
 
     # The registry must keep working when the first user is created. The console acts as its visitors.
     options = client_options(cluster.processes.members, cluster.overrides, as_node=name == "registry")

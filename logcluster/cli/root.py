@@ -39,53 +39,53 @@ class Part(NamedTuple):
 
 SECTIONS: Final = {
     "Everyday commands": (
-        Part(("dev",), "dev", "app"),
-        Part(("produce", "consume"), "data.commands", "register"),
-        Part(("topic",), "admin.topics", "topics"),
-        Part(("group",), "admin.group", "groups"),
-        Part(("queue",), "admin.queue", "queues"),
-        Part(("dlq",), "admin.dlq", "letters"),
-        Part(("worker",), "worker.commands", "register"),
-        Part(("profile",), "profile", "app"),
+        Part(("dev",), ".dev", "app"),
+        Part(("produce", "consume"), ".data.commands", "register"),
+        Part(("topic",), ".admin.topics", "topics"),
+        Part(("group",), ".admin.group", "groups"),
+        Part(("queue",), ".admin.queue", "queues"),
+        Part(("dlq",), ".admin.dlq", "letters"),
+        Part(("worker",), ".worker.commands", "register"),
+        Part(("profile",), ".profile", "app"),
     ),
     "Monitoring": (
-        Part(("top",), "top.commands", "register"),
-        Part(("console",), "console", "register"),
-        Part(("doctor",), "doctor.commands", "register"),
-        Part(("debug",), "debug.commands", "app"),
+        Part(("top",), ".top.commands", "register"),
+        Part(("console",), ".console", "register"),
+        Part(("doctor",), ".doctor.commands", "register"),
+        Part(("debug",), ".debug.commands", "app"),
     ),
     "Protocols and features": (
-        Part(("amqp",), "amqp.commands", "app"),
-        Part(("mqtt",), "admin.mqtt", "app"),
-        Part(("schedule",), "admin.schedule", "schedules"),
-        Part(("txn",), "admin.txn", "transactions"),
-        Part(("schema",), "schema", "schemas"),
-        Part(("registry",), "registry", "register"),
+        Part(("amqp",), ".amqp.commands", "app"),
+        Part(("mqtt",), ".admin.mqtt", "app"),
+        Part(("schedule",), ".admin.schedule", "schedules"),
+        Part(("txn",), ".admin.txn", "transactions"),
+        Part(("schema",), ".schema", "schemas"),
+        Part(("registry",), ".registry", "register"),
     ),
     "Cluster administration": (
-        Part(("serve",), "serve.commands", "register"),
-        Part(("cluster",), "admin.brokers", "clusters"),
-        Part(("broker",), "admin.brokers", "brokers"),
-        Part(("node",), "admin.node_status", "nodes"),
-        Part(("partition",), "admin.brokers", "partitions"),
-        Part(("config",), "admin.config", "configs"),
-        Part(("apply",), "apply", "register"),
+        Part(("serve",), ".serve.commands", "register"),
+        Part(("cluster",), ".admin.brokers", "clusters"),
+        Part(("broker",), ".admin.brokers", "brokers"),
+        Part(("node",), ".admin.node_status", "nodes"),
+        Part(("partition",), ".admin.brokers", "partitions"),
+        Part(("config",), ".admin.config", "configs"),
+        Part(("apply",), ".apply", "register"),
     ),
     "Security": (
-        Part(("user",), "admin.users", "users"),
-        Part(("acl",), "admin.acl", "acls"),
-        Part(("quota",), "admin.quota", "quotas"),
-        Part(("certificate",), "admin.certificates", "certificates"),
+        Part(("user",), ".admin.users", "users"),
+        Part(("acl",), ".admin.acl", "acls"),
+        Part(("quota",), ".admin.quota", "quotas"),
+        Part(("certificate",), ".admin.certificates", "certificates"),
     ),
     "Disaster recovery": (
-        Part(("backup",), "backup", "app"),
-        Part(("standby",), "standby.commands", "app"),
+        Part(("backup",), ".backup", "app"),
+        Part(("standby",), ".standby.commands", "app"),
     ),
     "Deployment and testing": (
-        Part(("generate",), "generate.commands", "app"),
-        Part(("kubernetes",), "kubernetes.commands", "app"),
-        Part(("bench",), "bench.commands", "app"),
-        Part(("sim",), "sim.commands", "app"),
+        Part(("generate",), ".generate.commands", "app"),
+        Part(("kubernetes",), ".kubernetes.commands", "app"),
+        Part(("bench",), ".bench.commands", "app"),
+        Part(("sim",), "logcluster_sim.cli.commands", "app"),
     ),
 }
 """The headings of the help and of the command reference, with their commands."""
@@ -142,7 +142,7 @@ def build(name: str | None = None) -> typer.Typer:
     )
     root.callback()(taking_global_options({"version": VersionOption}))
     for part in [part for part in PARTS if name in part.names] or PARTS:
-        found = getattr(import_module(f"logcluster.cli.{part.module}"), part.attribute)
+        found = getattr(import_module(part.module, __package__), part.attribute)
         if part.attribute == "register":
             found(root)
         else:

@@ -6,13 +6,13 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, Self
 
-from logcluster.api.authentication_service import AuthenticationServicer
 from logcluster.broker.authentication.authenticator import Authenticator
 from logcluster.broker.authentication.key_seals import KeySeals
 from logcluster.config.node import NodeConfig
 from logcluster.config.sections import SecuritySection
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.node.component import RpcServer
+from logcluster.node.services.authentication_service import AuthenticationServicer
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor, ThreadedDisk
 from logcluster.runtime.entropy import Entropy

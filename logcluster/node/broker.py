@@ -17,8 +17,8 @@ from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas
 from logcluster.core.health.evidence import Evidence
 from logcluster.node.environment import Environment
-from logcluster.observability import logs
 from logcluster.rpc.channels import ChannelPool
+from logcluster.runtime import logs
 from logcluster.runtime.disk import ThreadedDisk, map_on_threads
 from logcluster.storage.log_manager import LogManager
 

@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
-from logcluster.api.node_status import NodeWarning
 from logcluster.model.invariants import InvariantViolation
+from logcluster.node.status.report import NodeWarning
 from logcluster.rpc.grpc_carrier import GrpcServer
 from logcluster.rpc.lane.server import LaneServer
 
 if TYPE_CHECKING:
-    from logcluster.node.metrics import NodeMetrics
+    from logcluster.node.metrics.registry import NodeMetrics
 
 DRAIN_GRACE_MS: Final = 1_000
 """How long a listener that is stopping waits for requests in progress."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from logcluster.api.node_status import NodeFacts, NodeStatus
-from logcluster.api.replica_directory import HostedReplicas
 from logcluster.broker.forwarding import Forwarder
 from logcluster.broker.health.isolation import Isolation
 from logcluster.broker.metadata.controller_client import ControllerClient
@@ -32,6 +30,8 @@ from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.component import Component, Components
 from logcluster.node.quorum import NodeQuorum
 from logcluster.node.security import NodeSecurity
+from logcluster.node.status.replica_directory import HostedReplicas
+from logcluster.node.status.report import NodeFacts, NodeStatus
 from logcluster.objects.store import ObjectStore
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.request_budget import RequestBudget

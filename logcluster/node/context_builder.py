@@ -6,8 +6,6 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from functools import partial
 
-from logcluster.api.node_status import NodeFacts, NodeStatus
-from logcluster.api.replica_directory import HostedReplicas
 from logcluster.broker.cluster_clock import CredentialClock
 from logcluster.broker.forwarding import Forwarder
 from logcluster.broker.metadata.known_rights import KnownRights, is_registered
@@ -34,12 +32,14 @@ from logcluster.model.ids import Endpoint, TopicIdPartition
 from logcluster.node.authentication import NodeAuthentication
 from logcluster.node.broker import BrokerCore
 from logcluster.node.component import Components
+from logcluster.node.components.transactions import TransactionLink
 from logcluster.node.context import NodeContext
 from logcluster.node.damage import open_or_replace
 from logcluster.node.environment import Environment
 from logcluster.node.quorum import NodeQuorum
 from logcluster.node.security import NodeSecurity
-from logcluster.node.transactions import TransactionLink
+from logcluster.node.status.replica_directory import HostedReplicas
+from logcluster.node.status.report import NodeFacts, NodeStatus
 from logcluster.node.voter_store import open_voter_store
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.lane.network import LaneOptions

@@ -15,8 +15,8 @@ from logcluster.model.errors import CorruptLog, StorageFailure
 from logcluster.model.ids import Endpoint
 from logcluster.model.probes import probe
 from logcluster.node.environment import Environment
-from logcluster.observability import logs
 from logcluster.rpc.channels import ChannelPool
+from logcluster.runtime import logs
 from logcluster.storage.damaged_files import is_damage, rename_damaged
 from logcluster.storage.log_health import storage_failure
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2

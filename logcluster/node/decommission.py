@@ -7,7 +7,7 @@ from contextlib import suppress
 from logcluster.model.balance import DECOMMISSIONED_FILE, REUSE_HINT
 from logcluster.model.errors import InvalidConfig, StorageFailure
 from logcluster.node.environment import Environment
-from logcluster.observability import logs
+from logcluster.runtime import logs
 from logcluster.storage.checkpoints import write_whole
 from logcluster.storage.filesystem import join
 

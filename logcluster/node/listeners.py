@@ -6,18 +6,18 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
 
-from logcluster.api.authentication_service import judge_grpc_calls
-from logcluster.api.http_gate import HttpGate
-from logcluster.api.node_health import PUBLIC_SERVICES
-from logcluster.api.node_observer import NodeObserver
-from logcluster.api.operations import guard
-from logcluster.metrics.node_sources import lane_source, server_source
-from logcluster.metrics.requests import MeasuringInterceptor, RequestMeasures
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.limits import NEWCOMERS_MAX, NODE_CONNECTIONS_MAX
 from logcluster.node.component import DRAIN_GRACE_MS, Listener, RpcServer
 from logcluster.node.context import NodeContext
-from logcluster.node.metrics import NodeMetrics
+from logcluster.node.metrics.node_sources import lane_source, server_source
+from logcluster.node.metrics.registry import NodeMetrics
+from logcluster.node.metrics.requests import MeasuringInterceptor, RequestMeasures
+from logcluster.node.services.authentication_service import judge_grpc_calls
+from logcluster.node.services.operations import guard
+from logcluster.node.status.health import PUBLIC_SERVICES
+from logcluster.node.status.http_gate import HttpGate
+from logcluster.node.status.observer import NodeObserver
 from logcluster.rpc.admission import GrpcAdmission
 from logcluster.rpc.grpc_carrier import GrpcServer, build_grpc_server
 from logcluster.rpc.http import HttpEndpoint

@@ -10,8 +10,8 @@ from logcluster.broker.queues.window import WindowMemory
 from logcluster.config.memory import memory_scale
 from logcluster.config.pools import DISK_POOLS
 from logcluster.model.limits import MIB
-from logcluster.node import Node
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
+from logcluster.node.node import Node
 from logcluster.runtime.process import release_free_memory
 from logcluster.runtime.scope import TaskScope
 from logcluster.storage.tail_cache import TailCache

@@ -11,8 +11,6 @@ from typing import Final, cast
 import grpc
 import grpc.aio
 
-from logcluster.api.node_service import ControllerView
-from logcluster.api.quorum_description import describe_quorum, find_quorum
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.controller.probing import LaneProber
 from logcluster.broker.controller.quorum_changes import QuorumChanges
@@ -31,9 +29,11 @@ from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogCluster
 from logcluster.model.ids import Endpoint
 from logcluster.node.broker import BrokerCore
 from logcluster.node.environment import Environment
+from logcluster.node.services.node_service import ControllerView
+from logcluster.node.status.quorum_description import describe_quorum, find_quorum
 from logcluster.node.voter_store import VoterStore
-from logcluster.observability import logs
 from logcluster.rpc.channels import ChannelPool
+from logcluster.runtime import logs
 from logcluster.storage.raft_store import RaftStore
 from logcluster.wire.gen.logcluster.internal.v1 import raft_pb2, raft_pb2_grpc
 from logcluster.wire.raft_messages import voters_to_pb

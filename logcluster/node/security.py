@@ -14,7 +14,6 @@ from logcluster.broker.requests.request_sizes import large_request_refusal
 from logcluster.config.node import NodeConfig
 from logcluster.core.metadata.rights_image import RightsImage
 from logcluster.core.rights.principal_rules import PrincipalRules
-from logcluster.observability import logs
 from logcluster.rpc.certificates import Certificates
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.cluster_secret import read_secrets
@@ -24,6 +23,7 @@ from logcluster.rpc.lane.network import LaneNetwork, LaneOptions
 from logcluster.rpc.mixed_network import MixedNetwork, PlainCallers
 from logcluster.rpc.node_tls import NodeTls
 from logcluster.rpc.request_budget import RequestBudget
+from logcluster.runtime import logs
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope

@@ -9,7 +9,7 @@ from logcluster.config.dynamic import all_settings, as_text, resolve
 from logcluster.config.live import LiveSettings
 from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.node.context import NodeContext
-from logcluster.observability import logs
+from logcluster.runtime import logs
 
 log = logs.get_logger("node")
 

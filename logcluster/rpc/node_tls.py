@@ -20,11 +20,11 @@ import grpc
 from logcluster.config.sections import TlsSection
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.tls import Tls
-from logcluster.observability import logs
 from logcluster.rpc.grpc_certificate import CertificateFetcher
 from logcluster.rpc.grpc_keys import KEY_HINT, UNUSABLE_KEY, KeySupport, key_support
 from logcluster.rpc.listener_context import ListenerContext, empty_server_context
 from logcluster.rpc.tls import client_context, load_authorities, load_identity, read_file
+from logcluster.runtime import logs
 from logcluster.runtime.clock import Clock, block_ms
 from logcluster.runtime.disk import DiskExecutor
 from logcluster.runtime.scope import TaskScope

@@ -5,7 +5,7 @@
 
 This module is below `observability` because task scopes and interceptors also log events, and they run in applications
 too. There, an event is an ordinary record of the logger `logcluster.<area>` with the message
-`partition_led partition=orders-2 …`. A node writes it as one JSON object (`observability.logs`).
+`partition_led partition=orders-2 …`. A node writes it as one JSON object (`runtime.logs`).
 
 Never log per record, and never log payloads. An event's name must be a literal, and the event needs a description in
 scripts/reference/events.toml. docs/reference/events.md is generated from both and explains the levels.

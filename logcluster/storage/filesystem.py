@@ -9,9 +9,9 @@ Callers may rely only on what a journaling POSIX filesystem guarantees after a p
 * After a failed `sync`, everything written before it counts as lost, even if a later `sync` succeeds. The exception
   is an error for which `exhaustion.is_exhausted` holds: that sync has not begun, and may be repeated.
 
-`storage.posix_filesystem` and `sim.disk` implement it and pass the same contract tests. All failures are `OSError` with
-an `errno`. Paths are strings with `/`. Several threads may read, write and sync one file concurrently, and any thread
-may open, rename and remove files.
+`storage.posix_filesystem` and `testing.simulated_disk` implement it and pass the same contract tests. All failures are
+`OSError` with an `errno`. Paths are strings with `/`. Several threads may read, write and sync one file concurrently,
+and any thread may open, rename and remove files.
 """
 
 from __future__ import annotations

@@ -27,10 +27,10 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from logcluster.devcluster.layout import NodePlan, NodePorts
-    from logcluster.devcluster.processes import ProcessState
     from logcluster.testing.clock import ClusterClock
     from logcluster.testing.deliveries import FakeDelivery
+    from logcluster.testing.devcluster.layout import NodePlan, NodePorts
+    from logcluster.testing.devcluster.processes import ProcessState
     from logcluster.testing.failures import BrokerFailed
     from logcluster.testing.in_process import InProcessCluster
     from logcluster.testing.jobs import JobResult, JobResults

@@ -8,18 +8,18 @@ from contextvars import copy_context
 from random import Random
 from typing import TypeVar
 
+from logcluster.component_list import COMPONENTS
 from logcluster.config.node import NodeConfig
-from logcluster.node import Node
-from logcluster.node.component_list import COMPONENTS
+from logcluster.node.node import Node
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.runtime.event_log import Event, event_sink
 from logcluster.runtime.processor import IdleProcessor
-from logcluster.sim.disk import SimulatedDisk
-from logcluster.sim.store_handle import StoreHandle
 from logcluster.storage.kv_store import KeyValueStore, MemoryKeyValueStore
 from logcluster.testing.failures import BrokerLog
 from logcluster.testing.network import BrokerNetwork, ReservedPorts
+from logcluster.testing.simulated_disk import SimulatedDisk
+from logcluster.testing.store_handle import StoreHandle
 
 Result = TypeVar("Result")
 

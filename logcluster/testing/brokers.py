@@ -10,7 +10,6 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from logcluster.core.metadata.image import TopicImage
-from logcluster.devcluster.layout import Settings
 from logcluster.model.errors import (
     BrokerNotAvailable,
     InvalidRequest,
@@ -19,14 +18,15 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.internal_topics import QUEUE_TOPIC, is_internal
-from logcluster.node import Node
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
+from logcluster.node.node import Node
 from logcluster.runtime.clock import SystemClock, set_wall_offset
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.runtime.event_log import event_sink
 from logcluster.sync.loop_thread import LoopThread
 from logcluster.testing import pending
 from logcluster.testing.broker import Broker
+from logcluster.testing.devcluster.layout import Settings
 from logcluster.testing.failures import BrokerLog
 from logcluster.testing.network import ReservedPorts
 from logcluster.testing.settings import BROKER_COUNT, node_configs

@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from logcluster.client.profiles.store import FILE_VARIABLE
-from logcluster.devcluster.directory import DIRECTORY_VARIABLE
+from logcluster.testing.devcluster.directory import DIRECTORY_VARIABLE
 
 _PREFIX: Final = "LOGCLUSTER_"
 _KEPT: Final = ("LOGCLUSTER_PURE",)

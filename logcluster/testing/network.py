@@ -12,13 +12,13 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-from logcluster.devcluster.layout import FREE_PORT_FIRST, FREE_PORT_LAST, PORT_STEP, NodePorts
-from logcluster.devcluster.port_claims import open_claim
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import Endpoint
 from logcluster.rpc.lane.network import ConnectionType, LaneProtocol, Listener
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.scope import TaskScope
+from logcluster.testing.devcluster.layout import FREE_PORT_FIRST, FREE_PORT_LAST, PORT_STEP, NodePorts
+from logcluster.testing.devcluster.port_claims import open_claim
 
 HOST: Final = "127.0.0.1"
 _ATTEMPTS_MAX: Final = 1_000

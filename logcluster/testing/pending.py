@@ -9,11 +9,11 @@ from collections.abc import Iterator, Sequence
 
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.model.errors import LogClusterError
-from logcluster.node import Node
-from logcluster.node.groups import Groups
-from logcluster.node.queues import Queues
-from logcluster.node.schedules import Schedules
-from logcluster.node.transactions import Transactions
+from logcluster.node.components.groups import Groups
+from logcluster.node.components.queues import Queues
+from logcluster.node.components.schedules import Schedules
+from logcluster.node.components.transactions import Transactions
+from logcluster.node.node import Node
 
 
 def leadership_changes(nodes: Sequence[Node]) -> str | None:

@@ -11,13 +11,13 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from logcluster.devcluster.cluster import READY_TIMEOUT_MS, NodeProcesses
-from logcluster.devcluster.layout import NodePlan, NodePorts, Settings, free_ports, plan_added_node, plan_nodes
-from logcluster.devcluster.processes import ProcessState
 from logcluster.model.caller import NODE_USER
 from logcluster.model.errors import LeaderNotAvailable
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.entropy import SystemEntropy
+from logcluster.testing.devcluster.cluster import READY_TIMEOUT_MS, NodeProcesses
+from logcluster.testing.devcluster.layout import NodePlan, NodePorts, Settings, free_ports, plan_added_node, plan_nodes
+from logcluster.testing.devcluster.processes import ProcessState
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client

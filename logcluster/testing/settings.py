@@ -8,8 +8,8 @@ from typing import Final
 
 from logcluster import config
 from logcluster.config.node import NodeConfig
-from logcluster.devcluster.layout import NodePorts, Settings
 from logcluster.model.errors import InvalidConfig
+from logcluster.testing.devcluster.layout import NodePorts, Settings
 from logcluster.testing.network import HOST
 
 BROKER_COUNT: Final = 3

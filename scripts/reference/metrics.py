@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logcluster.metrics.catalogue import SECTIONS, Definition
+from logcluster.node.metrics.catalogue import SECTIONS, Definition
 from scripts.reference import table
 
 _HEADER = ("Metric", "Type", "Labels", "Description")

@@ -25,8 +25,8 @@ from compatibility.interface_record import Entries
 
 import logcluster
 from logcluster.__main__ import main
-from logcluster.devcluster.layout import free_ports
 from logcluster.runtime.entropy import SystemEntropy
+from logcluster.testing.devcluster.layout import free_ports
 
 PAGES = ("json-output", "message-properties", "amqp-import", "standby")
 """The pages of the reference that describe the fields."""

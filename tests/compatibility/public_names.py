@@ -129,7 +129,7 @@ def events(root: Path) -> Entries:
 @cache
 def string_literals(root: Path) -> set[str]:
     """The variables and probe paths that the code has as a whole string, or the chart as a variable's name."""
-    paths = [root / "hatch_build.py", *root.glob("logcluster/**/*.py"), *root.glob("deploy/helm/*/templates/*.*")]
+    paths = [root / "hatch_build.py", *root.glob("logcluster*/**/*.py"), *root.glob("deploy/helm/*/templates/*.*")]
     text = "\n".join(path.read_text(encoding="utf-8") for path in paths)
     return set(re.findall(rf'(?:"|name: )({VARIABLE}|{PROBE})["\n,]', text))
 

@@ -25,7 +25,7 @@ from logcluster.rpc.lane.channel import LaneChannel
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.clock import SystemClock
-from logcluster.sim.loopback import LoopbackNetwork
+from logcluster_sim.loopback import LoopbackNetwork
 
 EchoRequest = echo_pb2.EchoRequest
 EchoResponse = echo_pb2.EchoResponse

@@ -109,7 +109,11 @@ def test_every_public_name_is_documented():
 
 
 def client_classes():
-    paths = [path for name in ("client", "model", "devcluster") for path in (ROOT / "logcluster" / name).rglob("*.py")]
+    paths = [
+        path
+        for name in ("client", "model", "testing/devcluster")
+        for path in (ROOT / "logcluster" / name).rglob("*.py")
+    ]
     return {name for path in paths for name in re.findall(r"(?m)^class (\w+)", path.read_text(encoding="utf-8"))}
 
 

@@ -13,12 +13,12 @@ import pytest
 from echo_carriers import EchoRequest, EchoServicer
 from support.authentication.authentication_world import SECRET, World, user
 
-from logcluster.api import authentication_service
-from logcluster.api.authentication_service import AuthenticationServicer, judge_grpc_calls
 from logcluster.broker.authentication.failed_attempts import FAILURES_MAX
 from logcluster.model import errors
 from logcluster.model.caller import ANONYMOUS, NODE_USER
 from logcluster.model.ids import Endpoint
+from logcluster.node.services import authentication_service
+from logcluster.node.services.authentication_service import AuthenticationServicer, judge_grpc_calls
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.credentials import PasswordCredentials, TokenCredentials, prove
@@ -27,9 +27,9 @@ from logcluster.rpc.grpc_carrier import build_grpc_server
 from logcluster.rpc.lane import server_connection as lane_server
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.clock import SystemClock
-from logcluster.sim.loopback import LoopbackNetwork
 from logcluster.wire.gen.logcluster.v1 import authentication_pb2, authentication_pb2_grpc
 from logcluster.wire.status import error_from_rpc
+from logcluster_sim.loopback import LoopbackNetwork
 
 
 class Noting(EchoServicer):

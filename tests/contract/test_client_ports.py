@@ -16,21 +16,21 @@ from grpc.aio import AioRpcError
 from support.sim.port_broker import KAFKA_IDLE_S, SLOTS, clause
 from support.sim.port_clients import DENIED, PASSWORD, RETRY, SERVED
 
-from logcluster.api.connections.spool import Spool
 from logcluster.broker.authentication.authenticator import Authenticator
-from logcluster.broker.authentication.signatures import AccessKeySignatures
 from logcluster.core.metadata.records import RemoveUserRecord
 from logcluster.core.mqtt.codec import packets
-from logcluster.core.mqtt.codec.encoding import encode
 from logcluster.core.mqtt.codec.properties import Property
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.errors import BrokerNotAvailable, Overloaded
 from logcluster.model.ids import Endpoint
 from logcluster.model.limits import MIB
+from logcluster.protocols.connections.spool import Spool
+from logcluster.protocols.mqtt.core.encoding import encode
+from logcluster.protocols.sqs.listener.signatures import AccessKeySignatures
 from logcluster.rpc.grpc_carrier import build_grpc_server
 from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.lane.server_connection import ServerConnection
-from logcluster.sim.loopback import LoopbackTransport
+from logcluster_sim.loopback import LoopbackTransport
 
 WITH_LOGIN = ("kafka", "amqp", "mqtt", "lane")
 
@@ -320,7 +320,7 @@ async def test_deliveries_wait_for_a_slow_spool(broker, monkeypatch):
         return await write(*arguments)
 
     monkeypatch.setattr(Spool, "write", write_later)
-    monkeypatch.setattr("logcluster.api.connections.spool.PENDING_BYTES_MAX", 500_000)
+    monkeypatch.setattr("logcluster.protocols.connections.spool.PENDING_BYTES_MAX", 500_000)
     await stall_on_spool(broker)
     large, small = await broker.session("ann"), await broker.session("ann")
     small.send(await large.subscribe("b", 20_000) + await small.subscribe("c"))

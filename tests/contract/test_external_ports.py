@@ -7,7 +7,6 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from logcluster.api.operations import OPERATIONS, guard
 from logcluster.broker.authentication.authenticator import may_send_passwords
 from logcluster.broker.authentication.identity import Peer
 from logcluster.broker.requests.access import Access, Operation
@@ -17,6 +16,7 @@ from logcluster.model.caller import NOBODY, NODE_USER
 from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.model.rights import ResourceType
+from logcluster.node.services.operations import OPERATIONS, guard
 from logcluster.rpc.callers import CURRENT_CALLER
 from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.grpc_forwarder import GrpcForwarder

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage import posix_filesystem
 from logcluster.storage.filesystem import Filesystem
 from logcluster.storage.posix_filesystem import PosixFilesystem
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 
 @pytest.fixture(params=["posix", "simulated"])

@@ -6,10 +6,10 @@ import grpc
 import pytest
 from echo_carriers import EchoRequest
 
-from logcluster.metrics.requests import MeasuringInterceptor, RequestMeasures
 from logcluster.model import errors
 from logcluster.model.caller import ANONYMOUS, NOBODY
 from logcluster.model.limits import MIB
+from logcluster.node.metrics.requests import MeasuringInterceptor, RequestMeasures
 from logcluster.rpc import grpc_streams
 from logcluster.rpc.grpc_callers import GrpcCallers
 from logcluster.rpc.grpc_carrier import build_grpc_server

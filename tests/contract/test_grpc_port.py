@@ -21,16 +21,16 @@ from support.sim.port_clients import DENIED, PASSWORD, RETRY, SERVED, conclusion
 
 from logcluster import Tls, connect
 from logcluster.broker.authentication.authenticator import Authenticator
+from logcluster.component_list import COMPONENTS
 from logcluster.config import load
-from logcluster.devcluster.layout import free_ports
 from logcluster.model.errors import BrokerNotAvailable, Overloaded, TlsHandshakeFailed, UnavailableError
 from logcluster.model.ids import Endpoint
-from logcluster.node import Node
-from logcluster.node.component_list import COMPONENTS
+from logcluster.node.node import Node
 from logcluster.rpc import first_bytes
 from logcluster.rpc.admission import Admission
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.rpc.grpc_carrier import grpc_channel
+from logcluster.testing.devcluster.layout import free_ports
 
 SLOTS = 4
 

@@ -15,9 +15,9 @@ import pytest
 from echo_carriers import Carrier, EchoRequest, tls_contexts
 from support.kafka.kafka_wire import WAITING, Wire, frame, until
 
-from logcluster.api.kafka.listener import KafkaListener
-from logcluster.api.kafka.requests import Answer, Request, Served
 from logcluster.model.ids import Endpoint
+from logcluster.protocols.kafka.listener import KafkaListener
+from logcluster.protocols.kafka.requests import Answer, Request, Served
 from logcluster.rpc.lane.channel import LaneChannel
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.scope import TaskScope

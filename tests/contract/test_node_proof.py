@@ -11,10 +11,10 @@ from echo_carriers import Carrier, EchoRequest, EchoResponse, EchoServicer
 from grpc.aio import AioRpcError
 from support.authentication.authentication_world import SECRET, World
 
-from logcluster.api.authentication_service import AuthenticationServicer
 from logcluster.model import errors
 from logcluster.model.caller import Caller
 from logcluster.model.ids import Endpoint
+from logcluster.node.services.authentication_service import AuthenticationServicer
 from logcluster.rpc.callers import caller_of
 from logcluster.rpc.credentials import NodeCredentials
 from logcluster.rpc.lane.connection_slots import NODES_ONLY

@@ -14,8 +14,8 @@ from google.protobuf.json_format import MessageToDict
 from grpc.aio import AioRpcError
 
 import logcluster
-from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.operations import OPERATIONS
+from logcluster.node.services.operations import OPERATIONS
+from logcluster.protocols.kafka.codec.messages import MessageApi
 from logcluster.testing import SyncCluster
 from logcluster.wire.status import error_from_rpc
 

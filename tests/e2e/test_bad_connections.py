@@ -9,9 +9,9 @@ import random
 import pytest
 from e2e_support import Raw, run_cli
 
-from logcluster.devcluster.layout import free_ports
 from logcluster.record.builder import build_batch
 from logcluster.testing import SyncCluster
+from logcluster.testing.devcluster.layout import free_ports
 
 pytestmark = pytest.mark.cluster
 

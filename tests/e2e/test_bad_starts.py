@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from logcluster.devcluster.layout import NodePlan, free_ports, plan_nodes, write_configs
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster.layout import NodePlan, free_ports, plan_nodes, write_configs
 
 pytestmark = pytest.mark.cluster
 START_TIMEOUT_S = 20

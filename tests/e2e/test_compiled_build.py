@@ -40,7 +40,7 @@ assert read_response(bytearray(response.SerializeToString())) == response
 KILLED_TASK = """
 import asyncio, sys
 from logcluster.rpc.lane.streams import MessageStream
-from logcluster.sim.event_loop import close_task
+from logcluster_sim.event_loop import close_task
 
 class Stream(MessageStream):
     pass

@@ -17,9 +17,9 @@ from support.cluster.pod_support import ROOT
 from support.console_visitor import Visitor
 
 import logcluster
-from logcluster.devcluster.layout import NodePorts, free_ports
 from logcluster.model.errors import AuthenticationFailed, ClusterAuthorizationFailed, LogClusterError
 from logcluster.schemas import SchemaRegistry
+from logcluster.testing.devcluster.layout import NodePorts, free_ports
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(300)]
 

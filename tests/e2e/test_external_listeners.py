@@ -23,14 +23,14 @@ from support.cluster.nat import BROKERS, EXTERNAL_HOST, HOST, NatCluster, nat_cl
 from support.cluster.one_address import work_through
 
 import logcluster
-from logcluster.api.kafka.codec.messages import to_uuid
 from logcluster.client.client import Client
 from logcluster.model.errors import AuthenticationFailed, BrokerNotAvailable, ClusterAuthorizationFailed
-from logcluster.sim.workload.kafka.connection import KafkaConnection
+from logcluster.protocols.kafka.codec.messages import to_uuid
 from logcluster.wire.gen.logcluster.v1 import groups_pb2, schedules_pb2, transactions_pb2
 from logcluster.wire.gen.logcluster.v1.groups_pb2_grpc import GroupServiceStub
 from logcluster.wire.gen.logcluster.v1.schedules_pb2_grpc import ScheduleServiceStub
 from logcluster.wire.gen.logcluster.v1.transactions_pb2_grpc import TransactionServiceStub
+from logcluster_sim.workload.kafka.connection import KafkaConnection
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
-from logcluster.devcluster.processes import ProcessState
 from logcluster.runtime.failpoints import ENVIRONMENT_VARIABLE
 from logcluster.storage.checkpoints import CLEAN_SHUTDOWN_FILE
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster.processes import ProcessState
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 

@@ -11,8 +11,8 @@ from logcluster.apps.kubernetes.claim import set_aside_decommissioned
 from logcluster.apps.kubernetes.shrink import APPROVED
 from logcluster.cli.global_options import Settings
 from logcluster.cli.kubernetes.commands import kubernetes_prepare
-from logcluster.devcluster.processes import ProcessState
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster.processes import ProcessState
 from tests.support.cluster.fake_kubernetes import in_pod
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

@@ -17,7 +17,7 @@ import pytest
 from support.cluster.ports import free_base_port
 
 import logcluster
-from logcluster.devcluster.processes import identify
+from logcluster.testing.devcluster.processes import identify
 
 pytestmark = pytest.mark.cluster
 BROKERS = {0, 1000}

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 from e2e_support import ROOT
 
-from logcluster.devcluster.layout import port_is_free
-from logcluster.devcluster.processes import ProcessState
 from logcluster.model.errors import ClusterAuthorizationFailed, InvalidRequest, NotFound, NotReady
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster.layout import port_is_free
+from logcluster.testing.devcluster.processes import ProcessState
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 

@@ -25,12 +25,12 @@ import logcluster
 from chaos.releases import take_release, why_no_release
 from logcluster.client.client import Client
 from logcluster.core.metadata.feature_levels import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
-from logcluster.devcluster import processes
-from logcluster.devcluster.layout import Settings
-from logcluster.devcluster.processes import ProcessState
 from logcluster.model.errors import LogClusterError, NotReady
 from logcluster.model.rights import Acl, AclOperation, ResourceType
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster import processes
+from logcluster.testing.devcluster.layout import Settings
+from logcluster.testing.devcluster.processes import ProcessState
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
@@ -298,7 +298,7 @@ from pathlib import Path
 
 import logcluster
 from compatibility import stored_state
-from logcluster.devcluster import processes
+from logcluster.testing.devcluster import processes
 
 assert not logcluster.__file__.startswith(sys.argv[1] + "/logcluster/")
 processes.logcluster = types.SimpleNamespace(__file__=sys.argv[1] + "/logcluster/__init__.py")

@@ -14,7 +14,7 @@ from hypothesis.stateful import RuleBasedStateMachine
 
 import logcluster
 import logcluster.sync
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 PATIENCE_MS = 60_000
 """Only a failing test waits this long."""

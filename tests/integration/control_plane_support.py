@@ -6,12 +6,6 @@ from contextlib import AsyncExitStack
 from functools import partial
 from random import Random
 
-from logcluster.api.admin_service import AdminServicer
-from logcluster.api.controller_service import ControllerServicer
-from logcluster.api.metadata_service import MetadataServicer
-from logcluster.api.node_service import ControllerView, NodeServicer
-from logcluster.api.quorum_description import find_quorum
-from logcluster.api.raft_service import RaftService
 from logcluster.broker.controller.driver import ControllerDriver
 from logcluster.broker.controller.probing import LaneProber
 from logcluster.broker.metadata.controller_client import ControllerClient
@@ -25,9 +19,14 @@ from logcluster.broker.requests.metadata import LogDirectory, MetadataRequests, 
 from logcluster.core.controller.controller import ControllerConfig
 from logcluster.core.raft.config import RaftConfig
 from logcluster.core.raft.messages import Voter
-from logcluster.devcluster.layout import free_ports
 from logcluster.model.errors import NotLeaderOrFollower
 from logcluster.model.ids import Endpoint
+from logcluster.node.services.controller_service import ControllerServicer
+from logcluster.node.services.node_service import ControllerView, NodeServicer
+from logcluster.node.services.raft_service import RaftService
+from logcluster.node.status.quorum_description import find_quorum
+from logcluster.protocols.grpc.admin_service import AdminServicer
+from logcluster.protocols.grpc.metadata_service import MetadataServicer
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.clock import SystemClock
@@ -35,6 +34,7 @@ from logcluster.runtime.disk import InlineDisk
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.storage.kv_store import MemoryKeyValueStore
 from logcluster.storage.raft_store import RaftStore
+from logcluster.testing.devcluster.layout import free_ports
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2_grpc, raft_pb2_grpc
 from logcluster.wire.gen.logcluster.v1 import admin_pb2_grpc, metadata_pb2, metadata_pb2_grpc
 

@@ -9,8 +9,6 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
-from logcluster.api.data.service import DataServicer
-from logcluster.api.replication_service import ReplicationServicer, add_replication_service
 from logcluster.broker.metadata.loader import MetadataPublisher
 from logcluster.broker.metadata.producer_ids import ProducerIds
 from logcluster.broker.replication.maintenance import MaintenanceSettings
@@ -42,20 +40,22 @@ from logcluster.model.errors import (
     NotController,
 )
 from logcluster.model.ids import Endpoint, TopicId
+from logcluster.node.services.replication_service import ReplicationServicer, add_replication_service
+from logcluster.protocols.grpc.data.service import DataServicer
 from logcluster.record.builder import build_batch
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
 from logcluster.runtime.loop_budget import LoopBudget
-from logcluster.sim.disk import SimulatedDisk
-from logcluster.sim.loopback import LoopbackNetwork
 from logcluster.storage.filesystem import Filesystem
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_manager import LogManager
+from logcluster.testing.simulated_disk import SimulatedDisk
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, data_pb2_grpc
 from logcluster.wire.status import error_detail, error_from_detail
+from logcluster_sim.loopback import LoopbackNetwork
 
 TOPIC_ID = TopicId(b"orders-topic-id!")
 CLUSTER_ID = "world"

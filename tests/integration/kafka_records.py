@@ -8,11 +8,11 @@ from typing import Any, Self
 from data_plane_world import TOPIC_ID, World
 from support.kafka.kafka_wire import Client, Wire, frame
 
-from logcluster.api.kafka.brokers import KafkaBrokers
-from logcluster.api.kafka.codec.messages import MessageApi, to_uuid
-from logcluster.api.kafka.fetch import FetchRequests
-from logcluster.api.kafka.produce import ProduceRequests
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.protocols.kafka.brokers import KafkaBrokers
+from logcluster.protocols.kafka.codec.messages import MessageApi, to_uuid
+from logcluster.protocols.kafka.fetch import FetchRequests
+from logcluster.protocols.kafka.produce import ProduceRequests
 
 PRODUCE_MESSAGES = MessageApi("Produce", (0, 13))
 FETCH_MESSAGES = MessageApi("Fetch", (4, 18))

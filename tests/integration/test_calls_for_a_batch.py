@@ -18,9 +18,9 @@ from support.client.virtual_time import in_virtual_time
 
 from logcluster.core.metadata.records import PartitionRecord, TopicRecord
 from logcluster.record.builder import build_batch
-from logcluster.sim.clock import SimulatedClock
-from logcluster.sim.loopback import LoopbackNetwork, LoopbackNode
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
+from logcluster_sim.clock import SimulatedClock
+from logcluster_sim.loopback import LoopbackNetwork, LoopbackNode
 
 PARTITIONS = 6
 IN_FLIGHT = 96

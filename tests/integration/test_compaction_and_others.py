@@ -9,11 +9,11 @@ import pytest
 from data_plane_world import eventually
 
 import logcluster
+from logcluster.component_list import COMPONENTS
 from logcluster.config import load
-from logcluster.devcluster.layout import free_ports
-from logcluster.node import Node
-from logcluster.node.component_list import COMPONENTS
+from logcluster.node.node import Node
 from logcluster.runtime.processor import SystemProcessor
+from logcluster.testing.devcluster.layout import free_ports
 
 
 @pytest.mark.timeout(120)

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 import pytest
 from data_plane_world import CONTEXT, World, raise_for
 
-from logcluster.api.data.service import serve_fetch_encoded
 from logcluster.client.connections import Stubs
 from logcluster.model.errors import UnknownTopicOrPartition
 from logcluster.model.ids import Endpoint
+from logcluster.protocols.grpc.data.service import serve_fetch_encoded
 from logcluster.record.batch import decode_records
 from logcluster.record.builder import build_batch
 from logcluster.rpc.lane.channel import LaneChannel

@@ -14,9 +14,9 @@ from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, MIB, PARTITIONS_PER_RE
 from logcluster.record.batch import iterate_headers
 from logcluster.record.builder import Record, build_batch
 from logcluster.record.compression import Compression
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch
 from logcluster.runtime.loop_budget import TURN_COST_MAX, LoopBudget
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, encode_batch
 
 GRPC_SIZE_BYTES_MAX = 4 * MIB
 """What clients of gRPC accept by default, in C, Go, Java and C#."""

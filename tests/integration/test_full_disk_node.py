@@ -13,13 +13,13 @@ from data_plane_world import eventually
 
 import logcluster
 from chaos.targets.base import FILLER_FILE, SmallFilesystems, take_space, why_no_mounts
+from logcluster.component_list import COMPONENTS
 from logcluster.config import load
 from logcluster.config.node import NodeConfig
-from logcluster.devcluster.layout import free_ports
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.limits import MIB
-from logcluster.node import Node
-from logcluster.node.component_list import COMPONENTS
+from logcluster.node.node import Node
+from logcluster.testing.devcluster.layout import free_ports
 
 VALUE = random.Random(1).randbytes(500_000)
 

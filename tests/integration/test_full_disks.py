@@ -12,7 +12,7 @@ from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import DiskFull, LeaderNotAvailable
 from logcluster.record.batch import read_header
 from logcluster.record.builder import build_batch
-from logcluster.sim.disk import SimulatedDisk
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from support.cluster.group_scene import Scene, play
 
 from logcluster.client.connections import call
 from logcluster.model.errors import InvalidTopic, NonEmptyGroup, PartitionNotAssigned
-from logcluster.node.groups import Groups
+from logcluster.node.components.groups import Groups
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 
 

@@ -13,8 +13,8 @@ import pytest_asyncio
 
 from logcluster.client.client import Client
 from logcluster.client.metadata_cache import PartitionFacts
-from logcluster.devcluster.probe import readiness
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster.probe import readiness
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(120)]
 

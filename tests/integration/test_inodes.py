@@ -14,11 +14,11 @@ from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import DiskFull
 from logcluster.model.ids import TopicPartition
 from logcluster.model.limits import MIB
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.disk_space import DiskSpace
 from logcluster.storage.filesystem import Inodes
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.posix_filesystem import PosixFilesystem
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 INODES = 320
 RESERVE_INODES = INODES // 8

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 from kafka.protocol.metadata import ApiVersionsResponse
 
+from logcluster.component_list import COMPONENTS
 from logcluster.config import load
-from logcluster.devcluster.layout import free_ports
-from logcluster.node import Node
-from logcluster.node.component_list import COMPONENTS
-from logcluster.node.kafka import Kafka
+from logcluster.node.node import Node
+from logcluster.protocols.kafka.component import Kafka
+from logcluster.testing.devcluster.layout import free_ports
 
 MANUAL = Path(__file__).parents[2] / "docs" / "reference" / "kafka-compatibility.md"
 ENTRY = re.compile(r"\b([A-Z]\w+) (\d+)(?:–(\d+))?")

@@ -11,9 +11,6 @@ import pytest
 from kafka_records import FETCH_MESSAGES, PRODUCE_MESSAGES, KafkaClient, KafkaWorld
 from support.kafka.kafka_wire import frame, until
 
-from logcluster.api.kafka.codec.primitives import unsigned
-from logcluster.api.kafka.fetch import FETCH_SESSION_ID_NOT_FOUND
-from logcluster.api.kafka.record_errors import RECORD_ERRORS_MAX, SEARCH_COST_MAX
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.core.metadata.image import EMPTY, MetadataDelta
 from logcluster.core.metadata.rights_image import RightsImage
@@ -21,6 +18,9 @@ from logcluster.model import errors
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.limits import PARTITIONS_PER_REQUEST_MAX
 from logcluster.model.rights import CONSUMER_BYTE_RATE, QuotaKey
+from logcluster.protocols.kafka.codec.primitives import unsigned
+from logcluster.protocols.kafka.fetch import FETCH_SESSION_ID_NOT_FOUND
+from logcluster.protocols.kafka.record_errors import RECORD_ERRORS_MAX, SEARCH_COST_MAX
 from logcluster.record.batch import decode_records
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression, compress

@@ -16,16 +16,16 @@ import pytest
 from scramp import ScramClient
 from support.kafka.kafka_wire import Client, frame
 
-from logcluster.api.kafka.codec.messages import MessageApi, to_uuid
+from logcluster.component_list import COMPONENTS
 from logcluster.config import load
 from logcluster.core.controller.requests import CreateTopics, NewTopic
 from logcluster.core.controller.rights_requests import CreateUser
 from logcluster.core.metadata.registrations import BrokerRegistration
 from logcluster.core.rights import scram
-from logcluster.devcluster.layout import free_ports
-from logcluster.node import Node
-from logcluster.node.component_list import COMPONENTS
-from logcluster.node.kafka import Kafka
+from logcluster.node.node import Node
+from logcluster.protocols.kafka.codec.messages import MessageApi, to_uuid
+from logcluster.protocols.kafka.component import Kafka
+from logcluster.testing.devcluster.layout import free_ports
 
 TOPIC, GROUP, TRANSACTION = "orders", "shop", "pay"
 TOPIC_REFUSED, GROUP_REFUSED, CLUSTER_REFUSED, TRANSACTION_REFUSED = 29, 30, 31, 53

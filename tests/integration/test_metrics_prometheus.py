@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from logcluster.metrics.dashboards import DASHBOARDS
+from deploy.grafana.dashboards import DASHBOARDS
 from logcluster.testing import Cluster
 
 pytestmark = [

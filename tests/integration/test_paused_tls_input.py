@@ -7,8 +7,8 @@ import ssl
 import pytest
 import trustme
 
-from logcluster.api.connections.socket import ClientSocket
 from logcluster.model.limits import MIB
+from logcluster.protocols.connections.socket import ClientSocket
 
 
 class Server(asyncio.Protocol):

@@ -9,9 +9,9 @@ from typing import Any
 import grpc
 from data_plane_world import CLUSTER_ID, TOPIC_ID, World, eventually, raise_for
 
-from logcluster.api.replication_service import SERVICE
 from logcluster.broker.replication.stream import METHOD
 from logcluster.model.ids import Endpoint
+from logcluster.node.services.replication_service import SERVICE
 from logcluster.record.builder import build_batch
 from logcluster.record.header import stamp
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb

@@ -1,4 +1,4 @@
-"""Changed input for every target of `python -m fuzz`: each parser reads it, or refuses it as its callers expect."""
+"""Changed input for every target of `python -m chaos.fuzz`: each parser reads it, or refuses it as expected."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from functools import cache
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from fuzz.targets import TARGETS
+from chaos.fuzz.targets import TARGETS
 
 EXAMPLES = {"config": 20, "first-bytes": 20}
 """Those that take longer than the others."""

@@ -14,8 +14,8 @@ from logcluster.record.batch import decode_records
 from logcluster.record.compression import Compression
 from logcluster.record.header import read_header, seal
 from logcluster.record.keys import find_tombstones, read_keys
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch, encode_record
 from logcluster.record.selection import select_records
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, encode_batch, encode_record
 
 KEYS = st.sampled_from([None, b"", b"\x00", b"a", b"b", b"c", b"long" * 20])
 VALUES = st.sampled_from([None, None, b"", b"v", b"value" * 11, b"value" * 13])

@@ -10,14 +10,14 @@ from collections.abc import Callable
 
 import pytest
 
-from logcluster.sim.cores import CoreResult, run_raft_seed, run_replication_seed
-from logcluster.sim.cores.raft_checks import RAFT_FINDINGS
-from logcluster.sim.cores.raft_options import RaftOptions
-from logcluster.sim.cores.raft_seeds import RAFT_ABLATIONS, RAFT_PROBES
-from logcluster.sim.cores.replication_ablations import ABLATION_WEATHER, REPLICATION_ABLATIONS
-from logcluster.sim.cores.replication_checks import REPLICATION_FINDINGS
-from logcluster.sim.cores.replication_options import ReplicationOptions
-from logcluster.sim.cores.replication_seeds import REPLICATION_PROBES
+from logcluster_sim.cores import CoreResult, run_raft_seed, run_replication_seed
+from logcluster_sim.cores.raft_checks import RAFT_FINDINGS
+from logcluster_sim.cores.raft_options import RaftOptions
+from logcluster_sim.cores.raft_seeds import RAFT_ABLATIONS, RAFT_PROBES
+from logcluster_sim.cores.replication_ablations import ABLATION_WEATHER, REPLICATION_ABLATIONS
+from logcluster_sim.cores.replication_checks import REPLICATION_FINDINGS
+from logcluster_sim.cores.replication_options import ReplicationOptions
+from logcluster_sim.cores.replication_seeds import REPLICATION_PROBES
 
 CHUNK = 25
 RAFT_CHUNKS = 40
@@ -162,7 +162,7 @@ def test_a_seed_is_a_pure_function(run: Callable[..., CoreResult]) -> None:
 @pytest.mark.parametrize("hash_seed", ["1", "4242"])
 def test_a_seed_runs_the_same_in_another_interpreter(hash_seed: str) -> None:
     program = (
-        "from logcluster.sim.cores import run_raft_seed, run_replication_seed\n"
+        "from logcluster_sim.cores import run_raft_seed, run_replication_seed\n"
         "for seed in range(4):\n"
         "    print(run_raft_seed(seed).trace_hash, run_replication_seed(seed).trace_hash)\n"
         "print(run_raft_seed(9, ablations=frozenset({'vote-persistence'})).trace_hash)\n"

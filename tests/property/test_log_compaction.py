@@ -16,11 +16,11 @@ from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.record.batch import decode_records, iterate_headers, stamp
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.compaction import CompactionPass, Turn
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 PARTITION = TopicPartition("orders", 0)
 TOPIC_ID = TopicId(b"i" * 16)

@@ -13,11 +13,11 @@ from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.record.batch import read_header, stamp
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 PARTITION = TopicPartition("orders", 0)
 TOPIC_ID = TopicId(b"i" * 16)

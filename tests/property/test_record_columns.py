@@ -14,10 +14,10 @@ from logcluster.record.builder import Record, build_batch
 from logcluster.record.columns import decode_columns
 from logcluster.record.compression import Compression
 from logcluster.record.header import seal
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch
 from logcluster.record.runs import RUN_RECORDS_MIN
 from logcluster.record.selection import select_records
 from logcluster.record.steps import BatchRecords, KeyWatch, check_in_steps
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, encode_batch
 
 BASE_MS = 1_700_000_000_000
 RUNS_MAX = 4

@@ -10,7 +10,7 @@ from logcluster.model.limits import MIB
 from logcluster.record.batch import check_crc, decode_records, read_header, validate_batch, validate_records
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression, decompress
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, decode_batch, encode_batch
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, decode_batch, encode_batch
 
 RECORDS = [(1_000 + i, b"key%d" % i, b"some value " * 4, [("h", b"v"), ("n", None)]) for i in range(5)]
 codecs = st.sampled_from(list(Compression))

@@ -18,7 +18,7 @@ from logcluster.record.batch import (
 )
 from logcluster.record.builder import BatchBuilder, Record, build_batch
 from logcluster.record.compression import Compression
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, decode_batch, encode_batch
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, decode_batch, encode_batch
 
 nullable = st.none() | st.binary(max_size=300)
 header_lists = st.lists(st.tuples(st.text(max_size=20), nullable), max_size=4)

@@ -10,7 +10,6 @@ from typing import Any
 from google.protobuf import symbol_database
 from google.protobuf.message import Message
 
-from logcluster.api.operations import OPERATIONS
 from logcluster.broker.requests.access import Operation
 from logcluster.broker.requests.admin.forwarding import FORWARDED_KEY
 from logcluster.core.metadata.records import MetadataRecord
@@ -22,6 +21,7 @@ from logcluster.model.errors import (
     TopicAuthorizationFailed,
     TransactionalIdAuthorizationFailed,
 )
+from logcluster.node.services.operations import OPERATIONS
 
 REFUSALS = (
     TopicAuthorizationFailed, GroupAuthorizationFailed, TransactionalIdAuthorizationFailed, ClusterAuthorizationFailed,

@@ -7,7 +7,7 @@ from support.sim import backups
 
 from logcluster.broker.coordinators.queues.host import LocalQueueStates
 from logcluster.model.queues import QueuePartitionKey
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
 
 DELETE_FINISHED = {"queue.group": "main", "queue.delete.finished": "true", "queue.delete.delay.ms": "0"}
 

@@ -6,8 +6,7 @@ from pamqp.commands import Basic, Channel, Confirm, Connection, Queue
 from pamqp.header import ContentHeader, ProtocolHeader
 from support.sim.relays import Relays
 
-from logcluster.api.amqp.consumers import Consumers
-from logcluster.api.amqp.link import Link
+from logcluster.apps.overview import backlog_checks
 from logcluster.broker.queues.expiry import MessageExpiry
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.queues.supervision import deletion
@@ -15,8 +14,9 @@ from logcluster.broker.relay.carriers import LaneCarrier
 from logcluster.broker.relay.consuming.served_queue import ServedQueue
 from logcluster.model.errors import Disconnected
 from logcluster.model.routing.entries import Policy
-from logcluster.overview import backlog_checks
-from logcluster.sim.lasting.amqp import _Connection, _take
+from logcluster.protocols.amqp.consumers import Consumers
+from logcluster.protocols.amqp.link import Link
+from logcluster_sim.lasting.amqp import _Connection, _take
 
 
 class Client(_Connection):

@@ -10,7 +10,6 @@ from pamqp.header import ContentHeader
 from support.sim.amqp_teams import with_pools
 from support.sim.teams import ANN, BOB, ROOT
 
-from logcluster.api.amqp.consumers import Consumers
 from logcluster.broker.catalog import client as catalog_client, writer
 from logcluster.broker.queues import bodies, log_reader
 from logcluster.broker.relay.consuming.attachment import DurableHolder
@@ -18,9 +17,10 @@ from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.errors import LimitExceeded, Overloaded, QueueFull
 from logcluster.model.rights import AclOperation
 from logcluster.model.routing import entries
-from logcluster.node.cloud_queues import CloudMessaging
-from logcluster.node.queues import Queues
-from logcluster.node.routing import Routing
+from logcluster.node.components.queues import Queues
+from logcluster.node.components.routing import Routing
+from logcluster.protocols.amqp.consumers import Consumers
+from logcluster.protocols.sqs.queues.component import CloudMessaging
 
 
 @with_pools(amqp_messages=800_000)

@@ -9,12 +9,12 @@ from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.model.routing.entries import NamedQueue
-from logcluster.sim import run
-from logcluster.sim.awkward_names import AWKWARD_NAMES
-from logcluster.sim.faults.kinds import FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.run import RunOptions, run_seed
 from logcluster.storage import set_aside
+from logcluster_sim import run
+from logcluster_sim.awkward_names import AWKWARD_NAMES
+from logcluster_sim.faults.kinds import FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.run import RunOptions, run_seed
 
 QUEUES = [NamedQueue(name=name, virtual_host=host) for name in AWKWARD_NAMES[::4] for host in ("/", name)]
 

@@ -12,7 +12,7 @@ from logcluster.cli.admin import balance as commands
 from logcluster.cli.command import CommandFailed, exit_code_of, report_error
 from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.model.errors import RequestTimedOut
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 JSON = Settings(output=OutputFormat.JSON)
 IMPATIENT = Settings(timeout_ms=1_000, has_timeout=True)

@@ -9,7 +9,7 @@ import pytest
 
 from logcluster.model.balance import BlockCause
 from logcluster.model.errors import InvalidConfig, InvalidReplicaAssignment, InvalidRequest, NotFound
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 VALUE = b"v" * 5_000
 SLOW = 2_000

@@ -16,9 +16,9 @@ from logcluster.model import errors
 from logcluster.model.errors import QueueLocked
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue, Owner
-from logcluster.node.catalog import CatalogComponent
-from logcluster.node.relay import RelayComponent
-from logcluster.sim.world import World, WorldOptions
+from logcluster.node.components.catalog import CatalogComponent
+from logcluster.node.components.relay import RelayComponent
+from logcluster_sim.world import World, WorldOptions
 
 EMPTY = Definitions(virtual_hosts=("/",))
 

@@ -13,9 +13,9 @@ import sys
 
 import pytest
 
-from logcluster.sim.ablations.profiles import draw_profile_plan
-from logcluster.sim.run import Mode, RunOptions, RunResult, run_seed
-from logcluster.sim.workload.queueing import QueueActor
+from logcluster_sim.ablations.profiles import draw_profile_plan
+from logcluster_sim.run import Mode, RunOptions, RunResult, run_seed
+from logcluster_sim.workload.queueing import QueueActor
 
 SEEDS_FIRST = 1
 SEEDS = 30
@@ -24,7 +24,7 @@ DURATION_MS = 5_000
 """Of the phase with faults; campaigns take the 8 s that `sim run` has by default."""
 SAMPLE = (2, 3)
 PRINT_HASHES = f"""
-from logcluster.sim.run import RunOptions, run_seed
+from logcluster_sim.run import RunOptions, run_seed
 for seed in {SAMPLE}:
     print(run_seed(RunOptions(seed=seed)).trace_hash)
 """

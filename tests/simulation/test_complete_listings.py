@@ -9,22 +9,22 @@ from types import SimpleNamespace
 import pytest
 from support.sim.cloud_queues import CALLER
 
+from logcluster.apps.overview.sampling import Sampler
+from logcluster.apps.overview.view import compare_snapshots
 from logcluster.broker.coordinators.runtime import CoordinatorRuntime
 from logcluster.broker.queues.partition_driver import QueuePartitionDriver
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.fetch import FetchPartition
 from logcluster.broker.requests.queues import QueueRequests
-from logcluster.broker.requests.share_groups import ShareGroupAdmin
-from logcluster.broker.requests.share_offsets import ShareOffsetAdmin
 from logcluster.cli.admin.queue_text import total_line
 from logcluster.client.admin.topic_readers import queued_topics
 from logcluster.client.context import ClientOptions
 from logcluster.model.errors import CoordinatorNotAvailable, QueueNotFound, RequestTimedOut
 from logcluster.model.ids import TopicPartition
-from logcluster.node.queues import Queues
-from logcluster.overview.sampling import Sampler
-from logcluster.overview.view import compare_snapshots
-from logcluster.sim.world import World, WorldOptions
+from logcluster.node.components.queues import Queues
+from logcluster.protocols.kafka.share.group_requests import ShareGroupAdmin
+from logcluster.protocols.kafka.share.offset_requests import ShareOffsetAdmin
+from logcluster_sim.world import World, WorldOptions
 
 NAMES = [f"name-{number}" for number in range(8)]
 SECTIONS = ("groups", "queues", "transactions")

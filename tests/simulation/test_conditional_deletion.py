@@ -16,9 +16,9 @@ from logcluster.broker.relay.relay import BrokerRelay
 from logcluster.core.controller.requests import DeleteTopics
 from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError, PreconditionFailed, RequestTimedOut
 from logcluster.model.internal_topics import CATALOG_TOPIC
-from logcluster.node.catalog import CatalogComponent
-from logcluster.node.routing import Routing
-from logcluster.sim.workload.routing.workload import CALLER, Unlisted
+from logcluster.node.components.catalog import CatalogComponent
+from logcluster.node.components.routing import Routing
+from logcluster_sim.workload.routing.workload import CALLER, Unlisted
 
 
 async def delete(scene, node_id=0, **conditions):

@@ -8,7 +8,7 @@ from support.sim.consuming_scene import play
 from logcluster.broker.relay.consuming import removal
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.routing.messages import Message
-from logcluster.node.leases import LeasesComponent
+from logcluster.node.components.leases import LeasesComponent
 
 HOUR_MS = 3_600_000
 DELAY_QUEUE = {"x_dead_letter_exchange": "", "x_dead_letter_routing_key": "target", "x_expires": 2_000}

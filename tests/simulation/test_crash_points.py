@@ -11,11 +11,11 @@ import pytest
 
 from logcluster import Producer
 from logcluster.model import probes
-from logcluster.sim.ablations.marks import disabled
-from logcluster.sim.crash_points.cases import CRASHES, Case, Shard
-from logcluster.sim.crash_points.scripts import SCRIPTS
-from logcluster.sim.crash_points.sweep import replay
-from logcluster.sim.disk import SimulatedDisk
+from logcluster.testing.simulated_disk import SimulatedDisk
+from logcluster_sim.ablations.marks import disabled
+from logcluster_sim.crash_points.cases import CRASHES, Case, Shard
+from logcluster_sim.crash_points.scripts import SCRIPTS
+from logcluster_sim.crash_points.sweep import replay
 
 OPERATIONS = {
     "bootstrap": ["store_write .*quorum", "make_dir "],
@@ -119,7 +119,7 @@ def test_a_case_that_is_never_reached_does_not_pass():
 def test_a_child_that_dies_is_a_failure():
     done = python(
         "-c",
-        "import os; from logcluster.sim.crash_points.sweep import *; Cluster.strike = lambda *_: os._exit(0);"
+        "import os; from logcluster_sim.crash_points.sweep import *; Cluster.strike = lambda *_: os._exit(0);"
         "print(sweep('bootstrap', 1, Shard(1, 1), only_count=False, keep_going=False)['failed'][0]['case'])",
     )
     assert done.stdout == "bootstrap/1/1/kill\n", done.stderr

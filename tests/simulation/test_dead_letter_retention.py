@@ -13,7 +13,7 @@ from logcluster.core.metadata.group_config import queue_policy
 from logcluster.core.metadata.records import GroupConfigRecord
 from logcluster.model.errors import InvalidConfig
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.workload.routing.workload import CALLER
+from logcluster_sim.workload.routing.workload import CALLER
 
 
 def test_an_automatic_topic_for_dead_letters_keeps_them():

@@ -16,7 +16,7 @@ from logcluster.model.cloud.queues import Redrive
 from logcluster.model.errors import LimitExceeded, TopicAuthorizationFailed
 from logcluster.model.rights import Acl, AclOperation, ResourceType
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
-from logcluster.node.routing import Routing
+from logcluster.node.components.routing import Routing
 
 
 async def send(client, topic, *values, **options):

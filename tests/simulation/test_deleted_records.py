@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from logcluster.model.errors import LogClusterError
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 SETTINGS = {"data.checkpoint_interval_ms": 600_000, "broker.leader_rebalance_interval_ms": 600_000}
 

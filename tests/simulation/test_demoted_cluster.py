@@ -6,10 +6,10 @@ from support.sim.consuming_scene import play
 from logcluster.broker.requests.automatic_topics import AutomaticTopics
 from logcluster.model.errors import TopicReadOnly
 from logcluster.model.routing.entries import NamedQueue
-from logcluster.node.cloud_queues import CloudQueues
-from logcluster.node.routing import Routing
+from logcluster.node.components.routing import Routing
+from logcluster.protocols.sqs.queues.component import CloudQueues
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.workload.routing.workload import CALLER, Unlisted
+from logcluster_sim.workload.routing.workload import CALLER, Unlisted
 
 DEMOTED = {"standby.source": "west"}
 

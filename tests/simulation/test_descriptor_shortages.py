@@ -8,10 +8,10 @@ import os
 import pytest
 
 from logcluster.model.errors import StorageFailure
-from logcluster.sim.clock import EPOCH_MS
-from logcluster.sim.disk import SimulatedDisk
-from logcluster.sim.run import RunOptions, run_seed
 from logcluster.storage.log_manager import LogManager
+from logcluster.testing.simulated_disk import SimulatedDisk
+from logcluster_sim.clock import EPOCH_MS
+from logcluster_sim.run import RunOptions, run_seed
 
 DURATION_MS = 4_000
 FIRST_SHORTAGE_MS = 1_500

@@ -9,10 +9,10 @@ from logcluster.model import errors
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.routing.entries import Exchange, NamedQueue
-from logcluster.sim.faults.kinds import FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.run import RunOptions, run_seed
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.faults.kinds import FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.run import RunOptions, run_seed
+from logcluster_sim.world import World, WorldOptions
 
 RESERVE_BYTES = 1 << 20
 SETTINGS = {"data.reserve_bytes": RESERVE_BYTES, "groups.partitions": 1, "data.checkpoint_interval_ms": 200}

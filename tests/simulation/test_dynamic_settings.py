@@ -8,7 +8,7 @@ import pytest
 
 from logcluster.config.dynamic import with_values
 from logcluster.model.errors import DiskFull, InvalidConfig, LogClusterError, NotFound
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 DAY_MS = 86_400_000
 

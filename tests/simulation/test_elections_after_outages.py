@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.overview.text import election_obstacle
-from logcluster.sim.world import World, WorldOptions
+from logcluster.apps.overview.text import election_obstacle
+from logcluster_sim.world import World, WorldOptions
 
 WAIT_MS = 30_000
 

@@ -4,10 +4,10 @@ import errno
 
 import pytest
 
-from logcluster.sim.faults.kinds import FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.run import RunOptions, run_seed
 from logcluster.storage import exhaustion
+from logcluster_sim.faults.kinds import FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.run import RunOptions, run_seed
 
 pytestmark = pytest.mark.medium
 

@@ -9,14 +9,14 @@ from support.sim.consuming_scene import play
 from logcluster.broker.leases.ports import LeasedQueue
 from logcluster.model.errors import MessageTooLarge
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX, HEADERS_PER_RECORD_MAX, KIB, MIB
-from logcluster.node.cloud_queues import CloudMessaging, CloudQueues
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
+from logcluster.protocols.sqs.queues.component import CloudMessaging, CloudQueues
 from logcluster.record import selection
 from logcluster.record.batch import decode_records, validate_batch, validate_records
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression, compress_whole
 from logcluster.record.header import HEADER_SIZE_BYTES, MAGIC, BatchHeader, read_header, seal
-from logcluster.sim.workload.routing.workload import CALLER
+from logcluster_sim.workload.routing.workload import CALLER
 
 pytestmark = pytest.mark.medium
 

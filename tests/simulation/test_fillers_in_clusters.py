@@ -5,9 +5,9 @@ from dataclasses import replace
 from support.open_gaps import open_gaps
 
 from logcluster.record.header import iterate_headers
-from logcluster.sim.scenarios import SCENARIOS
-from logcluster.sim.scenarios.compaction import OPTIONS, TOPIC, Profiles
 from logcluster.storage.fillers import is_filler
+from logcluster_sim.scenarios import SCENARIOS
+from logcluster_sim.scenarios.compaction import OPTIONS, TOPIC, Profiles
 
 
 def has_fillers(stage, node):

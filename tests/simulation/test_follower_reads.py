@@ -23,10 +23,10 @@ from logcluster.model.errors import (
     OffsetOutOfRange,
     TopicAuthorizationFailed,
 )
-from logcluster.sim.run import RunOptions, run_seed
-from logcluster.sim.workload.kafka.cluster import AGES, Cluster
-from logcluster.sim.world import World, WorldOptions
 from logcluster.wire.gen.logcluster.v1 import data_pb2
+from logcluster_sim.run import RunOptions, run_seed
+from logcluster_sim.workload.kafka.cluster import AGES, Cluster
+from logcluster_sim.world import World, WorldOptions
 
 
 class Scene:

@@ -17,7 +17,7 @@ from logcluster.model.errors import (
     UnstableOffsetCommit,
 )
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 ROOT = UserRecord(user=User(name="root", is_super=True))
 GROUP = ResourceType.GROUP

@@ -12,7 +12,7 @@ from logcluster.client.client import Client
 from logcluster.client.consumer import Consumer
 from logcluster.client.context import ClientOptions
 from logcluster.model.errors import LogClusterError, UnknownTopicOrPartition
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 IDLE_S = 120
 SETTLE_MS = 10_000

@@ -8,7 +8,7 @@ from kafka.protocol.producer import AddPartitionsToTxnRequest, EndTxnRequest, In
 from logcluster.broker.coordinators.internal_topic import coordinator_of
 from logcluster.model import errors
 from logcluster.model.internal_topics import TRANSACTION_TOPIC
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 from tests.support.kafka.simulated_client import ask, batch_of, produce
 
 ID = "bank"

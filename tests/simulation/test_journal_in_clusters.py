@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from logcluster.sim.faults.disk_map import DiskMap
-from logcluster.sim.scenarios import SCENARIOS
-from logcluster.sim.scenarios.stage import StageOptions
+from logcluster_sim.faults.disk_map import DiskMap
+from logcluster_sim.scenarios import SCENARIOS
+from logcluster_sim.scenarios.stage import StageOptions
 
 
 def findings(script, **options):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logcluster.model.errors import NotEnoughReplicas, RequestTimedOut, UnsupportedVersion
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 from tests.support.kafka.simulated_client import batch_of, produce
 
 OPT_OUT = {"leader.acks.enable": "true"}

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 from sizes import sized
 
-from logcluster.sim.run import RunOptions, run_seed
+from logcluster_sim.run import RunOptions, run_seed
 
 SEEDS = sized(small=[1], medium=range(2, 5))
 DURATION_MS = 5_000

@@ -10,8 +10,8 @@ import pytest
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
 from logcluster.model.errors import LogClusterError
-from logcluster.sim.process import Process
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.process import Process
+from logcluster_sim.world import World, WorldOptions
 
 pytestmark = pytest.mark.medium
 

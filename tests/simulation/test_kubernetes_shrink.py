@@ -12,7 +12,7 @@ from logcluster.cli.command import CommandFailed
 from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.cli.kubernetes import commands, decommission
 from logcluster.model.errors import RequestTimedOut
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 from tests.support.cluster.fake_kubernetes import STATEFUL_SET, in_pod
 
 JSON = Settings(output=OutputFormat.JSON)

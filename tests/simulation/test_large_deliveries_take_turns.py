@@ -5,8 +5,8 @@ from support.amqp_socket import publish_frames
 from support.sim.port_clients import AmqpClient
 from support.sim.teams import PASSWORD, SETTINGS, Teams
 
-from logcluster.api.amqp.methods import Basic, Queue
 from logcluster.broker.relay.consuming.dispatch import Dispatch
+from logcluster.protocols.amqp.methods import Basic, Queue
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.runtime.loop_budget import LoopBudget
 

@@ -9,12 +9,12 @@ import sys
 import pytest
 
 from logcluster.client.group.consumer import GroupConsumer
-from logcluster.sim.lasting import faults, run
-from logcluster.sim.lasting.amqp import AmqpStream
-from logcluster.sim.lasting.cases import CASES
-from logcluster.sim.lasting.socket import Socket
-from logcluster.sim.lasting.stream import Stream
-from logcluster.sim.world import World
+from logcluster_sim.lasting import faults, run
+from logcluster_sim.lasting.amqp import AmqpStream
+from logcluster_sim.lasting.cases import CASES
+from logcluster_sim.lasting.socket import Socket
+from logcluster_sim.lasting.stream import Stream
+from logcluster_sim.world import World
 
 
 class Echo(Socket):

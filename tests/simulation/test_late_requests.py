@@ -19,11 +19,11 @@ from logcluster.model.errors import (
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.routing.entries import Binding
-from logcluster.node.cloud_queues import CloudMessaging, CloudQueues
-from logcluster.node.groups import Groups
-from logcluster.node.queues import Queues
-from logcluster.node.routing import Routing
-from logcluster.sim.workload.routing.workload import CALLER, Unlisted
+from logcluster.node.components.groups import Groups
+from logcluster.node.components.queues import Queues
+from logcluster.node.components.routing import Routing
+from logcluster.protocols.sqs.queues.component import CloudMessaging, CloudQueues
+from logcluster_sim.workload.routing.workload import CALLER, Unlisted
 
 pytestmark = pytest.mark.medium
 

@@ -10,7 +10,7 @@ from logcluster.config.pools import PoolsSection
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.limits import MIB
 from logcluster.node import memory
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
 from logcluster.record.builder import build_batch
 from logcluster.runtime.loop_budget import LoopBudget
 

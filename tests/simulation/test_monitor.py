@@ -9,6 +9,12 @@ import pytest
 from judged_broker import JudgedBroker
 from support.sim.secured_cluster import ROOT, allow
 
+from logcluster.apps.overview import monitor as monitors, sampling
+from logcluster.apps.overview.cluster_checks import Status
+from logcluster.apps.overview.health import problems_of, worst
+from logcluster.apps.overview.monitor import Monitor, interval_ms
+from logcluster.apps.overview.node_pages import PageDenied
+from logcluster.apps.overview.snapshot import Rights
 from logcluster.broker.requests.access import Access
 from logcluster.client.admin.cluster import Admin
 from logcluster.client.admin.groups import GroupAdmin
@@ -16,14 +22,8 @@ from logcluster.client.admin.queues import QueueAdmin
 from logcluster.client.dead_letters import DeadLetters
 from logcluster.model.errors import AuthenticationFailed, LogClusterError
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview import monitor as monitors, sampling
-from logcluster.overview.cluster_checks import Status
-from logcluster.overview.health import problems_of, worst
-from logcluster.overview.monitor import Monitor, interval_ms
-from logcluster.overview.node_pages import PageDenied
-from logcluster.overview.snapshot import Rights
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 
 class NoPages:

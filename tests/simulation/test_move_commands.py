@@ -11,8 +11,7 @@ from types import SimpleNamespace
 import pytest
 import typer
 
-from logcluster.api.kafka.admin.reassignments import _parts
-from logcluster.api.node_health import partitions_behind
+from logcluster.apps.overview import cluster_checks
 from logcluster.broker.metadata import move_watch
 from logcluster.broker.requests.admin.moves import ALTER_REASSIGNMENTS, PARTITIONS_PER_MESSAGE_MAX
 from logcluster.cli.admin import moves as commands
@@ -35,9 +34,10 @@ from logcluster.model.errors import (
     TopicAuthorizationFailed,
     UnknownTopicOrPartition,
 )
-from logcluster.overview import cluster_checks
-from logcluster.sim.world import World, WorldOptions
+from logcluster.node.status.health import partitions_behind
+from logcluster.protocols.kafka.admin.reassignments import _parts
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
+from logcluster_sim.world import World, WorldOptions
 
 VALUE = b"v" * 5_000
 SLOW = "10KiB/s"

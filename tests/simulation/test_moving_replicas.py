@@ -14,11 +14,11 @@ from sizes import sized
 from logcluster.client.client import Client
 from logcluster.client.context import ClientOptions
 from logcluster.model.ids import TopicIdPartition
-from logcluster.node.coordinator_store import CoordinatorStore
+from logcluster.node.components.coordinator_store import CoordinatorStore
 from logcluster.record.batch import validate_batch
 from logcluster.record.builder import build_batch
-from logcluster.sim.run import RunOptions, run_seed
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.run import RunOptions, run_seed
+from logcluster_sim.world import World, WorldOptions
 
 VALUE = b"v" * 5_000
 OFFSETS = "__consumer_offsets"

@@ -7,18 +7,18 @@ import pytest
 from judged_broker import CODES, JudgedBroker, user
 from support.sim.mqtt_sessions import MqttCluster
 
-from logcluster.broker.mqtt import admin as administration
-from logcluster.broker.requests import audit, mqtt_admin
+from logcluster.broker.requests import audit
 from logcluster.core.cluster_time import ClusterTime
 from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.core.mqtt.descriptions import MqttSubscription
 from logcluster.core.mqtt.messages import Properties, Publication
 from logcluster.core.mqtt.reasons import Reason
 from logcluster.core.mqtt.requests import Will
-from logcluster.metrics.mqtt_session_sources import SAMPLE_INTERVAL_MS, MqttSessionSource
 from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import CoordinatorNotAvailable, Disconnected, InvalidRequest, NotFound, RequestTimedOut
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
+from logcluster.protocols.mqtt.admin import administration as administration, requests as mqtt_admin
+from logcluster.protocols.mqtt.sessions.metrics import SAMPLE_INTERVAL_MS, MqttSessionSource
 
 
 def administer(script, **settings):

@@ -2,8 +2,8 @@
 
 from support.sim.mqtt_sessions import scenario
 
-from logcluster.broker.mqtt import bridges
 from logcluster.core.mqtt.requests import SEND_NEVER
+from logcluster.protocols.mqtt.sessions import bridges
 
 
 async def connect(cluster, broker_id=0):

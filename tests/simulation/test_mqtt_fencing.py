@@ -9,13 +9,13 @@ from support.sim.firewall import reject_peers
 from support.sim.mqtt_sessions import scenario
 
 from logcluster.broker.metadata.pauses import RECOVERY_MS
-from logcluster.broker.mqtt import publishing, shard
-from logcluster.broker.mqtt.admin import MqttAdministration
-from logcluster.broker.mqtt.forwarder import LineForwarder
 from logcluster.core.mqtt.messages import Publication
 from logcluster.core.mqtt.reasons import MqttError
 from logcluster.core.mqtt.requests import Will
 from logcluster.core.relay import outbox
+from logcluster.protocols.mqtt.admin.administration import MqttAdministration
+from logcluster.protocols.mqtt.sessions import publishing, shard
+from logcluster.protocols.mqtt.sessions.forwarder import LineForwarder
 
 pytestmark = pytest.mark.medium
 

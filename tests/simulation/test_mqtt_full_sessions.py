@@ -78,7 +78,7 @@ async def test_a_subscription_of_a_full_session_gets_nothing_older_and_no_value_
 @scenario(brokers=1, queued_messages_max=4)
 async def test_qos_0_does_not_overtake_what_a_session_has_yet_to_read(cluster):
     publisher = await overflow(cluster)
-    cluster.monkeypatch.setattr("logcluster.broker.mqtt.backlogs.REFILL_BELOW", -1)
+    cluster.monkeypatch.setattr("logcluster.protocols.mqtt.sessions.backlogs.REFILL_BELOW", -1)
     sleeper = await cluster.connect("sleeper")
     await sleeper.wait_for(4)
     await publisher.publish("t", b"dropped", qos=0)
@@ -145,6 +145,6 @@ def test_a_backup_keeps_the_position_of_a_full_session(tmp_path):
 
 @scenario(brokers=1, queued_messages_max=4)
 async def test_during_an_upgrade_an_inbox_grows_instead(cluster):
-    cluster.monkeypatch.setattr("logcluster.broker.mqtt.shard.FEATURE_LEVEL_MAX", 1_000)
+    cluster.monkeypatch.setattr("logcluster.protocols.mqtt.sessions.shard.FEATURE_LEVEL_MAX", 1_000)
     await overflow(cluster)
     assert (cluster.session("sleeper").inbox.count, cluster.session("sleeper").backlog) == (40, None)

@@ -5,13 +5,13 @@ import asyncio
 import pytest
 from support.sim.mqtt_sessions import Device, with_users
 
-from logcluster.broker.mqtt import retained, writer
-from logcluster.core.mqtt import retained as retained_core
 from logcluster.core.mqtt.messages import Properties, Publication
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.requests import SessionRequest, Subscription, Will
 from logcluster.model.caller import Caller
 from logcluster.model.rights import Acl, AclOperation, ResourceType
+from logcluster.protocols.mqtt.core import retained as retained_core
+from logcluster.protocols.mqtt.sessions import retained, writer
 
 BRIEF = Properties(expiry_s=3)
 MQTT = ResourceType.MQTT_TOPIC

@@ -7,10 +7,6 @@ from support.sim.backups import folder
 from support.sim.mqtt_sessions import MqttCluster, scenario
 
 from logcluster.apps.backup import create_backup, restore_backup
-from logcluster.broker.mqtt import log_topics, remapping
-from logcluster.broker.mqtt.feed import Follower
-from logcluster.broker.mqtt.forwarder import LineForwarder
-from logcluster.broker.mqtt.handover import Handover
 from logcluster.core.controller.requests import AlterSettings
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import Publication
@@ -19,6 +15,10 @@ from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import InvalidConfig, InvalidPartitions
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
+from logcluster.protocols.mqtt.sessions import log_topics, remapping
+from logcluster.protocols.mqtt.sessions.feed import Follower
+from logcluster.protocols.mqtt.sessions.forwarder import LineForwarder
+from logcluster.protocols.mqtt.sessions.handover import Handover
 
 
 @pytest.fixture(autouse=True)
@@ -43,7 +43,7 @@ async def leave_waiting(cluster, patch):
     await subscribe_and_leave(cluster)
     patch.setattr(Handover, "prepare", lambda *_: asyncio.sleep(0))
     patch.setattr(Follower, "offer", lambda *_: None)
-    patch.setattr("logcluster.broker.mqtt.feed.QUEUED_BYTES_MAX", 0)
+    patch.setattr("logcluster.protocols.mqtt.sessions.feed.QUEUED_BYTES_MAX", 0)
     publisher = await cluster.connect("publisher")
     assert not await publisher.publish("t", b"waiting", retain=True)
     await publisher.close()

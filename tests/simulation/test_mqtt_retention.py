@@ -5,9 +5,9 @@ import asyncio
 import pytest
 from support.sim.mqtt_sessions import MqttCluster
 
-from logcluster.broker.mqtt.feed import QUEUED_BYTES_MAX
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC, MQTT_SESSIONS_TOPIC
+from logcluster.protocols.mqtt.sessions.feed import QUEUED_BYTES_MAX
 
 
 @pytest.mark.parametrize("fault", ["behind", "offline", "uncommitted"])

@@ -7,9 +7,9 @@ import random
 import pytest
 from sizes import sized
 
-from logcluster.core.mqtt import dispatch
-from logcluster.sim.ablations.profiles import draw_profile_plan
-from logcluster.sim.run import RunOptions, RunResult, run_seed
+from logcluster.protocols.mqtt.core import dispatch
+from logcluster_sim.ablations.profiles import draw_profile_plan
+from logcluster_sim.run import RunOptions, RunResult, run_seed
 
 DURATION_MS = 3_000
 

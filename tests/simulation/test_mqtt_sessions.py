@@ -7,23 +7,24 @@ from collections import Counter
 import pytest
 from support.sim.mqtt_sessions import scenario
 
-from logcluster.broker.mqtt import feed, log_topics
-from logcluster.broker.mqtt.handover import Handover
-from logcluster.broker.mqtt.links import Attachment
 from logcluster.broker.requests.access import Access, Operation
-from logcluster.broker.requests.mqtt import MqttSession
 from logcluster.core.metadata.rights_image import RightsImage
-from logcluster.core.mqtt import dispatch, records
+from logcluster.core.mqtt import records
 from logcluster.core.mqtt.codec.properties import entry_properties
-from logcluster.core.mqtt.forwarding import Staged
-from logcluster.core.mqtt.inbox import Inbox
 from logcluster.core.mqtt.messages import Properties, Publication
-from logcluster.core.mqtt.outgoing import Window
 from logcluster.core.mqtt.reasons import MqttError, Reason
 from logcluster.core.mqtt.requests import Will
-from logcluster.core.mqtt.session import Session
 from logcluster.model.errors import InvalidRecord, MessageTooLarge
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
+from logcluster.protocols.mqtt.core import dispatch
+from logcluster.protocols.mqtt.core.forwarding import Staged
+from logcluster.protocols.mqtt.core.inbox import Inbox
+from logcluster.protocols.mqtt.core.outgoing import Window
+from logcluster.protocols.mqtt.core.session import Session
+from logcluster.protocols.mqtt.sessions import feed, log_topics
+from logcluster.protocols.mqtt.sessions.handover import Handover
+from logcluster.protocols.mqtt.sessions.links import Attachment
+from logcluster.protocols.mqtt.sessions.requests import MqttSession
 
 NUMBERS = [b"%d" % number for number in range(300)]
 
@@ -542,8 +543,8 @@ async def test_mqtt_sessions_and_messages_are_kept_while_a_starting_clock_is_unc
     now_ms = cluster.nodes[0].clock.now_ms()
     gap = range(now_ms + 2_000, now_ms + 6_000)
     with cluster.monkeypatch.context() as patch:
-        for module in ("cluster_clock", "mqtt.shard", "requests.mqtt"):
-            patch.setattr(f"logcluster.broker.{module}.time_gap", lambda _: gap)
+        for module in ("broker.cluster_clock", "protocols.mqtt.sessions.shard", "protocols.mqtt.sessions.requests"):
+            patch.setattr(f"logcluster.{module}.time_gap", lambda _: gap)
         await cluster.world.sleep_ms(7_000)
         device = await cluster.connect("returns")
         assert await device.wait_for(1) == [b"kept"]

@@ -7,10 +7,11 @@ from support.sim.backups import folder
 from support.sim.mqtt_sessions import MqttCluster, scenario
 
 from logcluster.apps.backup import create_backup, restore_backup
-from logcluster.broker.mqtt import dispatching
-from logcluster.core.mqtt import dispatch, records
+from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import Properties
 from logcluster.core.mqtt.reasons import MqttError
+from logcluster.protocols.mqtt.core import dispatch
+from logcluster.protocols.mqtt.sessions import dispatching
 
 SIZE = 300_000
 A, B = b"a" * SIZE, b"b" * SIZE

@@ -6,8 +6,9 @@ import weakref
 import pytest
 from support.sim.mqtt_sessions import MqttCluster, scenario
 
-from logcluster.broker.mqtt import retained, writer
-from logcluster.core.mqtt import dispatch, records
+from logcluster.core.mqtt import records
+from logcluster.protocols.mqtt.core import dispatch
+from logcluster.protocols.mqtt.sessions import retained, writer
 
 SIZE = 5_000
 PAYLOAD = bytes(SIZE)

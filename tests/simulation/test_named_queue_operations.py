@@ -11,7 +11,7 @@ from support.sim.relays import message
 
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.routing.entries import Exchange
-from logcluster.node.relay import RelayComponent
+from logcluster.node.components.relay import RelayComponent
 
 
 async def restart(scene, node_id):

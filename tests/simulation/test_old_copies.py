@@ -8,9 +8,9 @@ from functools import partial
 
 import pytest
 
-from logcluster.sim.run import RunOptions, run_seed
-from logcluster.sim.scenarios import SCENARIOS
-from logcluster.sim.scenarios.stage import Stage, StageOptions
+from logcluster_sim.run import RunOptions, run_seed
+from logcluster_sim.scenarios import SCENARIOS
+from logcluster_sim.scenarios.stage import Stage, StageOptions
 
 pytestmark = pytest.mark.medium
 

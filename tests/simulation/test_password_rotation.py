@@ -9,7 +9,7 @@ from logcluster.broker.authentication.identity import Peer
 from logcluster.core.rights import scram
 from logcluster.model.errors import AuthenticationFailed, InvalidRequest, Overloaded, UnsupportedVersion
 from logcluster.rpc.credentials import PasswordCredentials
-from logcluster.sim.workload.messaging.users import PASSWORD, SETTINGS, create_users, simulated_secrets
+from logcluster_sim.workload.messaging.users import PASSWORD, SETTINGS, create_users, simulated_secrets
 from tests.support.sim.relays import Relays
 
 PEER = Peer("kafka", "10.0.0.9", is_encrypted=True)

@@ -6,10 +6,10 @@ from support.amqp_socket import publish_frames
 from support.sim.port_clients import SERVED, AmqpClient, MqttClient
 from support.sim.teams import ANN, PASSWORD, SETTINGS, Teams
 
-from logcluster.api.amqp.methods import Basic, Queue
 from logcluster.core.mqtt.codec import packets
-from logcluster.core.mqtt.codec.encoding import encode
 from logcluster.core.mqtt.requests import Subscription
+from logcluster.protocols.amqp.methods import Basic, Queue
+from logcluster.protocols.mqtt.core.encoding import encode
 from logcluster.rpc.cluster_secret import make_secret_file
 
 LEADER_CHANGES = 6  # the totals must be exactly equal, so a few changes show a leak

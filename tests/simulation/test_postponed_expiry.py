@@ -9,15 +9,15 @@ from support.sim.mqtt_sessions import MqttCluster
 from support.sim.relays import Relays
 from support.sim.tiered_cluster import play_tiered, values
 
-from logcluster.api.typed_records import PACKED_AT_ONCE_COUNT_MAX
 from logcluster.apps.backup.leaders import PartitionLeader
 from logcluster.core.mqtt.messages import Properties, Publication
 from logcluster.core.mqtt.requests import Will
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.routing.messages import Message
-from logcluster.node.leases import LeasesComponent
-from logcluster.node.queues import Queues
+from logcluster.node.components.leases import LeasesComponent
+from logcluster.node.components.queues import Queues
+from logcluster.protocols.grpc.typed_records import PACKED_AT_ONCE_COUNT_MAX
 from logcluster.wire.gen.logcluster.v1.data_pb2 import PartitionProduce, ProduceRequest
 from logcluster.wire.gen.logcluster.v1.record_pb2 import Record, RecordList
 
@@ -197,7 +197,7 @@ def test_grpc_records_without_timestamps_survive_the_correction_of_the_clock(cou
 
 def test_what_a_broker_writes_before_it_accepts_a_correction_counts_from_the_later_clock(monkeypatch):
     # The forwarder would correct the early stamp of a will or QoS 2 message, and so hide it.
-    monkeypatch.setattr("logcluster.broker.mqtt.forwarder.LATE_MS", 24 * HOUR_MS)
+    monkeypatch.setattr("logcluster.protocols.mqtt.sessions.forwarder.LATE_MS", 24 * HOUR_MS)
 
     async def script(cluster):
         world, node = cluster.world, cluster.nodes[0]

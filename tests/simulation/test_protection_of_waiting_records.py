@@ -9,7 +9,7 @@ from logcluster.core.rights.authorizer import Authorizer, Question
 from logcluster.model.errors import TopicAuthorizationFailed
 from logcluster.model.internal_topics import HOLDING_TOPICS
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 READ, TOPIC, ROOT = AclOperation.READ, ResourceType.TOPIC, User(name="root", is_super=True)
 ALL_TOPICS = Acl.allow("User:*", READ, TOPIC, "*")

@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from logcluster.sim.scenarios import actors
-from logcluster.sim.scenarios.queues import QueueWorker
-from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
+from logcluster_sim.scenarios import actors
+from logcluster_sim.scenarios.queues import QueueWorker
+from logcluster_sim.scenarios.stage import OffScript, Stage, StageOptions
 
 
 def play(script, seed=1):

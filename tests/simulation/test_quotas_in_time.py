@@ -22,9 +22,9 @@ from logcluster.model.rights import (
 )
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
-from logcluster.sim.world import World, WorldOptions
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.status import error_from_rpc
+from logcluster_sim.world import World, WorldOptions
 
 RATE = 100_000
 VALUE = random.Random(1).randbytes(50_000)

@@ -6,7 +6,7 @@ import pytest
 
 from logcluster.model.errors import LogClusterError, StorageQuotaExceeded
 from logcluster.model.rights import PRODUCER_BYTE_RATE, STORAGE_BYTES, QuotaKey
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 VALUE = random.Random(1).randbytes(50_000)
 ROOM = {QuotaKey(topic_prefix="app."): {STORAGE_BYTES: 2.5 * len(VALUE)}}

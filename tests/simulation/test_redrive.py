@@ -21,7 +21,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
 from logcluster.record.dead_letters import LetterHistory, letter_headers
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 SETTINGS = {f"{name}.partitions": 1 for name in ("groups", "queues", "transactions", "schedules")}
 ALL, GROUP, TOPIC = AclOperation.ALL, ResourceType.GROUP, ResourceType.TOPIC

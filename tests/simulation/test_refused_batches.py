@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from logcluster.broker.replication.following import Following
 from logcluster.model.errors import CorruptMessage
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 
 def test_a_lasting_refusal_is_logged_once_a_minute_and_retried_once_a_second(monkeypatch, caplog):

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from support.sim import backups
 
-from logcluster.sim.scenarios import SCENARIOS
-from logcluster.sim.scenarios.stage import StageOptions
+from logcluster_sim.scenarios import SCENARIOS
+from logcluster_sim.scenarios.stage import StageOptions
 
 RESERVE_BYTES = 1_000_000
 

@@ -18,9 +18,9 @@ from logcluster.core.mqtt.reasons import MqttError
 from logcluster.model.errors import BrokerNotAvailable, TopicAuthorizationFailed
 from logcluster.model.rights import Acl, AclOperation, ResourceType
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Policy
-from logcluster.node.catalog import CatalogComponent
-from logcluster.node.routing import Routing
-from logcluster.sim.workload.routing.workload import Unlisted
+from logcluster.node.components.catalog import CatalogComponent
+from logcluster.node.components.routing import Routing
+from logcluster_sim.workload.routing.workload import Unlisted
 
 READ, ALL, TOPIC = AclOperation.READ, AclOperation.ALL, ResourceType.TOPIC
 PAYROLL = Exchange(name="payroll", type="fanout")

@@ -1,7 +1,7 @@
 """Every call of every service, made by every kind of caller at a whole broker of a cluster with users.
 
 Who lacks one of the rights that a call takes does not get in; who has them, and no other, does. A new call fails here
-until it says what it takes (`api/operations.py`), and asks for that.
+until it says what it takes (`node/services/operations.py`), and asks for that.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 import pytest
 from judged_broker import CODES, JudgedBroker as Broker, user
 
-from logcluster.api.operations import OPERATIONS, guard
 from logcluster.broker.requests.access import NEEDS, Operation
 from logcluster.core.metadata.records import AclRecord, MetadataRecord, UserRecord
 from logcluster.model.caller import ANONYMOUS, Caller
@@ -21,9 +20,10 @@ from logcluster.model.errors import (
     ClusterAuthorizationFailed,
 )
 from logcluster.model.rights import CLUSTER_NAME, Acl, AclOperation, PatternType, Permission, ResourceType, User
+from logcluster.node.services.operations import OPERATIONS, guard
 from logcluster.record.builder import build_batch
-from logcluster.sim.world import World, WorldOptions
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, queues_pb2, transactions_pb2 as transactions
+from logcluster_sim.world import World, WorldOptions
 
 TOPIC, GROUP, ID = "orders", "billing", "payments"
 GONE = "gone"

@@ -18,7 +18,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.rights import AclOperation, QuotaKey, ResourceType
-from logcluster.sim.world import World
+from logcluster_sim.world import World
 
 
 def test_a_producer_is_told_at_once_that_it_may_not() -> None:

@@ -18,8 +18,8 @@ from logcluster.model.errors import (
 )
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
 from logcluster.record.builder import build_batch
-from logcluster.sim.world import World, WorldOptions
 from logcluster.wire.gen.logcluster.v1 import rights_pb2
+from logcluster_sim.world import World, WorldOptions
 
 ALICE, ROOT = user("alice"), user("root")
 GROUPS = "/logcluster.v1.GroupService"

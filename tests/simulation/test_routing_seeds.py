@@ -7,10 +7,10 @@ import random
 import pytest
 from sizes import sized
 
-from logcluster.sim.ablations.profiles import draw_profile_plan
-from logcluster.sim.faults.kinds import FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.run import RunOptions, run_seed
+from logcluster_sim.ablations.profiles import draw_profile_plan
+from logcluster_sim.faults.kinds import FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.run import RunOptions, run_seed
 
 DURATION_MS = 3_000
 

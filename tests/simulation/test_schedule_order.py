@@ -3,7 +3,7 @@
 import pytest
 
 from logcluster.client.schedules.calls import ScheduleCoordinators
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 
 @pytest.mark.parametrize("option", ["deliver_at_ms", "delay_ms"])

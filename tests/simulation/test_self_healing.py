@@ -6,7 +6,7 @@ import logging
 import grpc
 import pytest
 
-from logcluster.api.kafka.listener import KafkaListener
+from logcluster.apps.overview.cluster_checks import broker_states
 from logcluster.broker.coordinators.transactions.host import LocalTransactionHost
 from logcluster.broker.coordinators.transactions.marker_sender import MarkerSender
 from logcluster.broker.health.isolation import Isolation
@@ -16,15 +16,15 @@ from logcluster.model.errors import CoordinatorNotAvailable, LogClusterError
 from logcluster.model.hashing import partition_of
 from logcluster.model.internal_topics import TRANSACTION_TOPIC
 from logcluster.model.transactions import TransactionIdentity
-from logcluster.node.health import Health
-from logcluster.overview.cluster_checks import broker_states
-from logcluster.sim.lasting import faults
-from logcluster.sim.lasting.run import run_case
-from logcluster.sim.log_capture import captured
-from logcluster.sim.scenarios.stage import Stage, StageOptions
+from logcluster.node.components.health import Health
+from logcluster.protocols.kafka.listener import KafkaListener
 from logcluster.testing.pending import loaded_queues
 from logcluster.wire.gen.logcluster.internal.v1.controller_pb2 import ProbeRequest
 from logcluster.wire.gen.logcluster.internal.v1.controller_pb2_grpc import NodeServiceStub
+from logcluster_sim.lasting import faults
+from logcluster_sim.lasting.run import run_case
+from logcluster_sim.log_capture import captured
+from logcluster_sim.scenarios.stage import Stage, StageOptions
 
 
 def problems(facts):

@@ -9,7 +9,7 @@ import pytest
 from logcluster.broker.requests.offsets import Position
 from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import NotLeaderOrFollower
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 PARTITION = SimpleNamespace(topic="t", partition=0, topic_id=b"")
 

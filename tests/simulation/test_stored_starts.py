@@ -12,8 +12,8 @@ from logcluster.apps.standby import ClusterSource, follow, promote
 from logcluster.broker.coordinators.groups.end_offsets import EndOffsets
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.model.errors import LeaderNotAvailable, OffsetOutOfRange
-from logcluster.sim.standby.store import MemoryStore
-from logcluster.sim.world import World
+from logcluster_sim.standby.store import MemoryStore
+from logcluster_sim.world import World
 
 
 async def send(client, value, *partitions, topic="t"):

@@ -1,6 +1,6 @@
 """`data.tail_cache_bytes_max` limits every log, including those that a broker finds on its disk."""
 
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 LIMIT_BYTES = 4_096
 

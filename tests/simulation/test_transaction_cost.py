@@ -17,7 +17,7 @@ from logcluster.broker.replication.leadership import Leadership
 from logcluster.client.client import Client
 from logcluster.client.producer import Producer
 from logcluster.rpc.lane.context import DirectCall, ServerCall
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 TRANSACTIONS: Final = 20
 PARTITIONS: Final = 3

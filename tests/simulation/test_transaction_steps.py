@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
-from logcluster.sim.scenarios.scenario import Scenario
-from logcluster.sim.scenarios.stage import Stage, StageOptions
-from logcluster.sim.scenarios.transactional_actor import TransactionalActor
+from logcluster_sim.scenarios.scenario import Scenario
+from logcluster_sim.scenarios.stage import Stage, StageOptions
+from logcluster_sim.scenarios.transactional_actor import TransactionalActor
 
 OPTIONS = StageOptions(settings={"transactions.partitions": 1, "groups.partitions": 1})
 STEPS = [

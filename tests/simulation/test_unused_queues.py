@@ -7,9 +7,9 @@ from support.sim.firewall import reject_peers
 from logcluster.model.errors import CoordinatorNotAvailable, PreconditionFailed
 from logcluster.model.internal_topics import CATALOG_TOPIC
 from logcluster.model.routing.entries import Binding
-from logcluster.node.cloud_queues import CloudQueues
-from logcluster.node.routing import Routing
-from logcluster.sim.workload.routing.workload import CALLER, Unlisted
+from logcluster.node.components.routing import Routing
+from logcluster.protocols.sqs.queues.component import CloudQueues
+from logcluster_sim.workload.routing.workload import CALLER, Unlisted
 
 LETTERS = {"x_dead_letter_exchange": "", "x_dead_letter_routing_key": "target"}
 

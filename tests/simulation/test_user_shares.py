@@ -12,7 +12,7 @@ from logcluster.broker.requests.fetch import FetchPartition
 from logcluster.core.coordinators.groups.requests import CommitItem, CommitOffsets
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import LimitExceeded, LogClusterError
-from logcluster.node.groups import Groups
+from logcluster.node.components.groups import Groups
 
 
 def pools_of(teams, broker_id=0):

@@ -13,7 +13,7 @@ from support.sim.backups import log_of, play, send
 from logcluster.broker.queues.supervision import deletion
 from logcluster.core.metadata.topic_config import CONFIG_KEYS
 from logcluster.model.errors import InvalidConfig, QueueFull
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
 from logcluster.record.builder import build_batch
 from logcluster.record.header import read_header
 

@@ -9,10 +9,10 @@ import pytest
 from support.sim import backups
 
 from logcluster.broker.cluster_clock import stamp_ms
-from logcluster.node import cluster_time
-from logcluster.sim.clock import EPOCH_MS
-from logcluster.sim.scenarios import SCENARIOS
-from logcluster.sim.scenarios.stage import StageOptions
+from logcluster.node.components import cluster_time
+from logcluster_sim.clock import EPOCH_MS
+from logcluster_sim.scenarios import SCENARIOS
+from logcluster_sim.scenarios.stage import StageOptions
 
 HOUR_MS = 3_600_000
 

@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
-from logcluster.api.amqp import methods
-from logcluster.api.amqp.methods import Basic, Channel, Connection, Method
 from logcluster.core.amqp.frames import METHOD, PROTOCOL_HEADER, FrameReader, content_frames
+from logcluster.protocols.amqp import methods
+from logcluster.protocols.amqp.methods import Basic, Channel, Connection, Method
 
 FRAME_BYTES = 131_072
 

@@ -6,8 +6,8 @@ from types import new_class
 from kafka.protocol import admin, consumer, metadata, producer, sasl
 from kafka.protocol.api_message import ApiMessage
 
-from logcluster.api.kafka.codec import descriptions
-from logcluster.api.kafka.codec.structures import message_class
+from logcluster.protocols.kafka.codec import descriptions
+from logcluster.protocols.kafka.codec.structures import message_class
 
 
 def built_in_class(name):

@@ -9,10 +9,10 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from logcluster.core.mqtt.codec import packets as p
-from logcluster.core.mqtt.codec.decoding import decode
-from logcluster.core.mqtt.codec.encoding import encode
 from logcluster.core.mqtt.codec.fields import locate
 from logcluster.core.mqtt.requests import Subscription
+from logcluster.protocols.mqtt.core.decoding import decode
+from logcluster.protocols.mqtt.core.encoding import encode
 
 
 class MqttSocket:

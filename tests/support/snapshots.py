@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from logcluster.apps.overview.snapshot import BrokerSnapshot, EndOffset, Snapshot
 from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicFacts
 from logcluster.model.ids import TopicPartition
-from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, Snapshot
 
 EPOCH_MS = 1_700_000_000_000
 

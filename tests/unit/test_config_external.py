@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from logcluster.apps.overview.cluster_checks import shared_external_addresses
 from logcluster.client.metadata_cache import BrokerFacts
 from logcluster.config import load
 from logcluster.config.node import NodeConfig
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.external import NO_EXTERNAL_ADDRESS, ExternalAddress
-from logcluster.overview.cluster_checks import shared_external_addresses
 
 BASE = ("cluster.id=c", "node.id=2", 'quorum.voters=["2@a:7071"]', "data.dir=/d", "external.host=outside")
 

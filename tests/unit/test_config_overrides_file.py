@@ -6,8 +6,8 @@ import pytest
 
 from logcluster.apps.kubernetes.pod_settings import to_toml
 from logcluster.config import examine, load
-from logcluster.devcluster.processes import inherited_environment
 from logcluster.model.errors import InvalidConfig
+from logcluster.testing.devcluster.processes import inherited_environment
 
 REQUIRED = ["cluster.id=c", "node.id=0", 'quorum.voters=["0@127.0.0.1:7071"]', "data.dir=d"]
 

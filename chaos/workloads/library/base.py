@@ -18,7 +18,7 @@ from chaos.workloads.balancer import LoadBalancer
 from chaos.workloads.worker import Options, Worker
 from logcluster.client.client import Client
 from logcluster.model.ids import Endpoint
-from logcluster.workloads.records import OutgoingRecord
+from logcluster_sim.recording.records import OutgoingRecord
 
 CONNECT_ATTEMPTS: Final = 3
 """Unlike other calls, `connect` gives up within seconds, and all clients start at once."""

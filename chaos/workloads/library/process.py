@@ -11,9 +11,9 @@ from chaos.workloads.library.base import LibraryOptions, LibraryWorker, outgoing
 from chaos.workloads.recording import monotonic_ns
 from chaos.workloads.worker import Options
 from logcluster.runtime.scope import TaskScope
-from logcluster.workloads.consuming import polled
-from logcluster.workloads.records import key_of
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.consuming import polled
+from logcluster_sim.recording.records import key_of
+from logcluster_sim.recording.voice import Voice
 
 HANDLERS: Final = 4
 HANDLING_MS: Final = 100

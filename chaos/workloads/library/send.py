@@ -7,7 +7,7 @@ from typing import ClassVar
 from chaos.foreign.driver import Call, LibraryError
 from chaos.workloads.library.base import LibraryOptions, LibraryWorker, outgoing
 from chaos.workloads.worker import Options, Positive
-from logcluster.workloads.records import key_of
+from logcluster_sim.recording.records import key_of
 
 
 class SendOptions(LibraryOptions, frozen=True, kw_only=True):

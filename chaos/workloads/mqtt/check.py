@@ -11,8 +11,8 @@ from typing import ClassVar, Final
 from chaos.histories import events_of
 from chaos.workloads.mqtt.devices import LOG_TOPIC, message_of
 from chaos.workloads.worker import Count, Options, Positive, Worker
-from logcluster.check.mqtt_checks import LOG_READER, Traffic
 from logcluster.client.client import Client
+from logcluster_sim.check.mqtt_checks import LOG_READER, Traffic
 
 LOOK_MS: Final = 2_000
 

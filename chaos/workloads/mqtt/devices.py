@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from chaos.workloads.amqp import Address
 from chaos.workloads.worker import Count, Options, Positive, Worker
 from logcluster.client.client import Client
-from logcluster.devcluster.layout import NodePorts
+from logcluster.testing.devcluster.layout import NodePorts
 
 if TYPE_CHECKING:
     from paho.mqtt.reasoncodes import ReasonCode

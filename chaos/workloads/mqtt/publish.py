@@ -15,7 +15,7 @@ from chaos.workloads.mqtt.devices import (
     payload_of,
 )
 from chaos.workloads.worker import Count, Options, Positive, Worker
-from logcluster.workloads.voice import Operation
+from logcluster_sim.recording.voice import Operation
 
 if TYPE_CHECKING:
     from paho.mqtt.reasoncodes import ReasonCode

@@ -8,11 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, ClassVar, Final
 
 from chaos.workloads.worker import Count, Options, Worker
-from logcluster.check.sqs_checks import Message
 from logcluster.client.client import Client
-from logcluster.devcluster.layout import NodePorts, listener_url
 from logcluster.model.cloud import queues
-from logcluster.workloads.voice import Operation, Voice
+from logcluster.testing.devcluster.layout import NodePorts, listener_url
+from logcluster_sim.check.sqs_checks import Message
+from logcluster_sim.recording.voice import Operation, Voice
 
 PREFIX: Final = "chaos-"
 TOPIC_PREFIX: Final = queues.TOPIC_PREFIX + PREFIX

@@ -18,7 +18,7 @@ from chaos.workloads.sqs.queues import (
     SqsWorker,
     message_of,
 )
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.voice import Voice
 
 VISIBILITIES_S: Final = (2, 3, 6)
 EXTENSION_S: Final = 8

@@ -16,8 +16,8 @@ from chaos.workloads.sqs.queues import (
     content_of,
 )
 from chaos.workloads.worker import Options, Positive
-from logcluster.check.sqs_checks import Message
-from logcluster.workloads.voice import Voice
+from logcluster_sim.check.sqs_checks import Message
+from logcluster_sim.recording.voice import Voice
 
 SENDERS: Final = (STANDARD, STANDARD, REDRIVEN, FIFO, FIFO, FIFO, FIFO)
 DELAYS_S: Final = (0, 0, 0, 1, 3, 8)

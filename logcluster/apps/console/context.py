@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from logcluster.apps.console.access.viewer import Viewer
     from logcluster.apps.console.records.decoding import Contents
     from logcluster.apps.console.visit import Visit
-    from logcluster.overview.history import History
+    from logcluster.apps.overview.history import History
     from logcluster.runtime.clock import Clock
 
 SECTION_TIMEOUT_MS: Final = 3_000

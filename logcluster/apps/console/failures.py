@@ -6,8 +6,8 @@ from http import HTTPStatus
 from typing import Final
 
 from logcluster.apps.console.fields import InvalidInput
+from logcluster.apps.overview import refresh
 from logcluster.model import errors
-from logcluster.overview import refresh
 from logcluster.schemas.errors import RegistryAccessDenied, RegistryUnavailable
 
 Failure = errors.LogClusterError | InvalidInput

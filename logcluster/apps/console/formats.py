@@ -9,10 +9,10 @@ from typing import Any, Final
 
 from markupsafe import Markup, escape
 
+from logcluster.apps.overview.text import span_text
 from logcluster.model.abbreviation import abbreviated
 from logcluster.model.printable import printable
 from logcluster.model.text import count_text, format_size
-from logcluster.overview.text import span_text
 
 UNKNOWN: Final = "–"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from logcluster.apps.overview.cluster_checks import Check, passed, warned
 from logcluster.apps.standby.values import Status
 from logcluster.model.text import count_text
-from logcluster.overview.cluster_checks import Check, passed, warned
 
 CHECK_NAME: Final = "standby"
 LAG_MS_MAX: Final = 60_000

@@ -3,7 +3,7 @@
 The node is stepped synchronously on the event loop, so a proposer learns its index before it awaits anything.
 Responses that promise durability wait for `writer`; a leader's own append requests do not. A failed write or a
 violated invariant stops the driver permanently, because the state on disk is then unknown until a restart. Related
-modules: `writer`, `commit_dispatcher`, `peer`, `api.raft_service`.
+modules: `writer`, `commit_dispatcher`, `peer`, `node.services.raft_service`.
 """
 
 from __future__ import annotations

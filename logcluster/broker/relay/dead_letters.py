@@ -29,7 +29,7 @@ from logcluster.model.limits import KIB
 from logcluster.model.routing.entries import NamedQueue, Table
 from logcluster.model.routing.letter_paths import path_to, queues_on
 from logcluster.model.routing.messages import REPEAT, DeadLetterReason, Message, as_repeat
-from logcluster.observability import logs
+from logcluster.runtime import logs
 from logcluster.runtime.clock import Clock
 from logcluster.runtime.log_rate_limit import KeyedLogRateLimit
 from logcluster.runtime.loop_budget import LoopBudget

@@ -17,8 +17,8 @@ message costs both brokers as much as one with a batch. Only a follower that has
 Invariants: a subscription receives each byte of the log once and in order. A follower's reports count only while its
 subscription is open.
 
-Related modules: `api.replication_service` owns the stream, `leadership` owns the subscriptions, and `stream` is the
-follower's end. The rules are in docs/protocol/replication.md.
+Related modules: `node.services.replication_service` owns the stream, `leadership` owns the subscriptions, and `stream`
+is the follower's end. The rules are in docs/protocol/replication.md.
 """
 
 from __future__ import annotations

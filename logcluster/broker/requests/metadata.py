@@ -105,7 +105,7 @@ class MetadataRequests:
 
 
 class FindQuorum(Protocol):
-    """Asks the active controller; see `api.quorum_description.find_quorum`."""
+    """Asks the active controller; see `node.status.quorum_description.find_quorum`."""
 
     def __call__(self, *, is_forwarded: bool) -> Awaitable[DescribeQuorumResponse]: ...
 
@@ -135,7 +135,7 @@ class LogDirectory(NamedTuple):
 
 
 class ReplicaDirectory(Protocol):
-    """The replicas that this broker hosts; see `api.replica_directory`."""
+    """The replicas that this broker hosts; see `node.status.replica_directory`."""
 
     async def describe_replicas(self, topics: Sequence[str]) -> list[ReplicaStatus]:
         """Sizes and offsets of hosted replicas, of all topics when none is named."""

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from logcluster.apps.overview.coordinators import offline_coordinators
 from logcluster.cli.output import note
 from logcluster.model.errors import (
     CoordinatorNotAvailable,
@@ -21,7 +22,6 @@ from logcluster.model.errors import (
     LogClusterError,
     QueueNotFound,
 )
-from logcluster.overview.coordinators import offline_coordinators
 
 if TYPE_CHECKING:
     from logcluster.client.client import Client

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from logcluster.apps.overview.balance_checks import PAUSED, describe_blocked, remedies
 from logcluster.cli.admin.move_wait import Status, follow, status_of
 from logcluster.cli.command import CommandFailed
 from logcluster.cli.global_options import Settings
 from logcluster.model.balance import BalancePlan, BalanceStatus, BlockCause, BlockedPartition
 from logcluster.model.moves import MoveOrigin
 from logcluster.model.text import count_text
-from logcluster.overview.balance_checks import PAUSED, describe_blocked, remedies
 from logcluster.runtime.clock import Clock, SystemClock
 
 if TYPE_CHECKING:

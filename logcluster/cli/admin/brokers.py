@@ -286,8 +286,8 @@ async def _stalled_queues(client: Client, *, timeout_ms: int) -> list[str] | Non
     """None if a broker does not respond in time; the other checks must not wait for it."""
     import asyncio
 
+    from logcluster.apps.overview.text import stall_name
     from logcluster.model.errors import LogClusterError
-    from logcluster.overview.text import stall_name
 
     try:
         async with asyncio.timeout(timeout_ms / 1000):

@@ -10,12 +10,13 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import TYPE_CHECKING, Final
 
+from logcluster.apps.overview.group_names import member_name, name_in_event, name_of_member, partitions_text
+from logcluster.apps.overview.text import span_text
 from logcluster.client.admin.lag import LagReport, LagTotal, LagTrend, PartitionLag
 from logcluster.model.text import count_text
-from logcluster.overview.group_names import member_name, name_in_event, name_of_member, partitions_text
-from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
+    from logcluster.apps.overview.lag_findings import Cause
     from logcluster.client.admin.group_descriptions import (
         GroupEvent,
         GroupFacts,
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
         MemberFacts,
         OffsetChange,
     )
-    from logcluster.overview.lag_findings import Cause
 
 GROUP_COLUMNS: Final = ["group", "state", "members", "group_epoch", "coordinator_id", "kind"]
 MEMBER_COLUMNS: Final = ["member", "host", "state", "epoch", "partitions", "pending", "last_heartbeat", "processing"]

@@ -12,6 +12,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from logcluster.apps.overview.group_names import partitions_text
+from logcluster.apps.overview.lag_causes import diagnose
 from logcluster.cli.admin.group_text import (
     LAG_COLUMNS,
     MEMBER_COLUMNS,
@@ -31,13 +33,11 @@ from logcluster.cli.output import note, print_table
 from logcluster.cli.terminal import clear_screen, echo, echo_json
 from logcluster.client.admin.lag import LagReport, LagSample, compare
 from logcluster.model.errors import LogClusterError
-from logcluster.overview.group_names import partitions_text
-from logcluster.overview.lag_causes import diagnose
 
 if TYPE_CHECKING:
+    from logcluster.apps.overview.lag_findings import Cause
     from logcluster.client.admin.group_descriptions import GroupEvent, GroupFacts
     from logcluster.client.client import Client
-    from logcluster.overview.lag_findings import Cause
     from logcluster.runtime.clock import Clock
 
 EVENTS_SHOWN: Final = 12

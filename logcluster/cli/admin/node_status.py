@@ -72,8 +72,8 @@ def _configuration(path: Path | None) -> NodeConfig:
 
 async def _probe(node: NodeConfig, timeout_ms: int) -> tuple[dict[str, object], list[str]]:
     """Return one process's JSON entry, and the reasons why it is not ready."""
-    from logcluster.devcluster.probe import readiness_at
     from logcluster.model.ids import Endpoint
+    from logcluster.testing.devcluster.probe import readiness_at
 
     host, port = node.listeners.local_host, node.listeners.http_port
     address = str(Endpoint(host, port))

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from logcluster.apps.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 from logcluster.cli.admin import queue_list
 from logcluster.cli.admin.absence import (
     AllowPartialOption,
@@ -56,7 +57,6 @@ from logcluster.cli.terminal import echo
 from logcluster.cli.values import settings_map
 from logcluster.model.errors import InvalidRequest, TopicAuthorizationFailed, UnknownTopicOrPartition
 from logcluster.model.text import count_text
-from logcluster.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:

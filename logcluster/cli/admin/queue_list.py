@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from logcluster.apps.overview.text import span_text
 from logcluster.cli.admin.queue_names import name_json
 from logcluster.cli.admin.queue_text import age_ms
 from logcluster.cli.output import note
 from logcluster.model.errors import LogClusterError
 from logcluster.model.text import count_text
-from logcluster.overview.text import span_text
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.fan_out import fan_out
 
@@ -103,8 +103,8 @@ def _figures(facts: QueueFacts | LogClusterError, topic: object, now_ms: int) ->
 
 async def _dead_letters(client: Client, directory: QueueDirectory) -> dict[str, int]:
     """The counts that are known, by group."""
-    from logcluster.overview.dead_letter_counting import DeadLetterCounter
-    from logcluster.overview.view import dead_letter_counts
+    from logcluster.apps.overview.dead_letter_counting import DeadLetterCounter
+    from logcluster.apps.overview.view import dead_letter_counts
 
     groups = list(directory.names)
     try:

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
+from logcluster.apps.overview.text import span_text
 from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.admin.queue_names import name_json
 from logcluster.cli.properties_column import properties_cell
 from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.model.printable import printable
 from logcluster.model.text import count_text, list_text
-from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import ConfigValue

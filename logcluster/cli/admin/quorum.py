@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from logcluster.apps.overview.cluster_checks import VOTER_SILENCE_MS_MAX
 from logcluster.cli.admin import quorum_rebuild
 from logcluster.cli.command import command, new_group
 from logcluster.cli.connection import client_within, open_client
 from logcluster.cli.global_options import Settings
 from logcluster.cli.output import done, print_json, print_table
-from logcluster.overview.cluster_checks import VOTER_SILENCE_MS_MAX
 
 if TYPE_CHECKING:
     from logcluster.client.admin.descriptions import QuorumFacts, VoterFacts

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence, Set
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
+from logcluster.apps.overview.tiered_leaders import describe_leaders, store_state
 from logcluster.cli.connection import partition_row
 from logcluster.cli.output import note, print_table
 from logcluster.model.errors import LogClusterError
 from logcluster.model.text import format_size
-from logcluster.overview.tiered_leaders import describe_leaders, store_state
 
 if TYPE_CHECKING:
     from logcluster.cli.global_options import Settings

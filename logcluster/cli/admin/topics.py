@@ -6,6 +6,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from logcluster.apps.overview.text import election_obstacle
 from logcluster.cli.admin import topic_empty, topic_tiering
 from logcluster.cli.admin.absence import note_hidden
 from logcluster.cli.admin.moves import ThrottleOption, WaitOption, change_replication_factor, throttle_rate
@@ -25,7 +26,6 @@ from logcluster.model.routing.holding import (
     is_holding_topic,
 )
 from logcluster.model.text import count_text
-from logcluster.overview.text import election_obstacle
 
 topics = new_group("Create, inspect, change and delete topics.")
 

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from logcluster.apps.overview.group_names import partitions_text
+from logcluster.apps.overview.text import span_text
 from logcluster.cli.admin.absence import AllowPartialOption, explaining_offline, note_hidden
 from logcluster.cli.admin.group_text import time_text
 from logcluster.cli.command import CommandFailed, ExitCode, command, new_group
@@ -18,8 +20,6 @@ from logcluster.cli.output import confirm, done, note, print_facts, print_json, 
 from logcluster.model.errors import GroupAuthorizationFailed, TopicAuthorizationFailed, TransactionalIdNotFound
 from logcluster.model.text import count_text
 from logcluster.model.transactions import is_token
-from logcluster.overview.group_names import partitions_text
-from logcluster.overview.text import span_text
 from logcluster.runtime.clock import SystemClock
 
 if TYPE_CHECKING:

@@ -43,7 +43,7 @@ class Target:
 
     def server_usage(self) -> Figures:
         """Return the brokers' CPU seconds and memory so far, or nothing for an external cluster."""
-        from logcluster.devcluster.processes import usage_of
+        from logcluster.testing.devcluster.processes import usage_of
 
         if self.cluster is None:
             return {}

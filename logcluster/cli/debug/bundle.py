@@ -18,9 +18,9 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from logcluster.apps.overview.coordinators import offline_coordinators
 from logcluster.cli.debug.redact import redact, redact_log
 from logcluster.model.errors import LogClusterError
-from logcluster.overview.coordinators import offline_coordinators
 from logcluster.runtime.build import running_build
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.interpreter import running_interpreter

@@ -13,14 +13,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from logcluster.apps.overview.cluster_checks import Check, failed, passed, warned
+from logcluster.apps.overview.refresh import is_denial
+from logcluster.apps.overview.text import span_text
 from logcluster.cli.admin.acl_text import Resource
 from logcluster.core.rights.wording import resource_text, rule_text, word
 from logcluster.model.caller import ANONYMOUS
 from logcluster.model.errors import AuthenticationFailed, TlsHandshakeFailed
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview.cluster_checks import Check, failed, passed, warned
-from logcluster.overview.refresh import is_denial
-from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
     from logcluster.cli.global_options import Settings

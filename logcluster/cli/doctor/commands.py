@@ -1,6 +1,6 @@
 """`logcluster doctor`: the command and its output.
 
-`examination.py` runs the checks, `logcluster.overview` evaluates them, and `node.py` checks the local machine.
+`examination.py` runs the checks, `logcluster.apps.overview` evaluates them, and `node.py` checks the local machine.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Annotated, Final
 
 import typer
 
+from logcluster.apps.overview.cluster_checks import FIX_OTHERS_FIRST, Check, Status, failed, names, warned
 from logcluster.cli.admin.acl_text import resources_of
 from logcluster.cli.command import CommandFailed, command
 from logcluster.cli.connection import bootstrap_of
@@ -27,7 +28,6 @@ from logcluster.cli.server_extra import require_server_extra
 from logcluster.cli.terminal import echo
 from logcluster.cli.top.login import pages_for
 from logcluster.model.text import count_text
-from logcluster.overview.cluster_checks import FIX_OTHERS_FIRST, Check, Status, failed, names, warned
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import ThreadedDisk
 

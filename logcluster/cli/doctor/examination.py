@@ -12,26 +12,9 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from logcluster.cli.admin.acl_text import Resource
-from logcluster.cli.doctor.access import (
-    LOGIN,
-    RIGHTS,
-    ask_rights,
-    ask_who,
-    is_refusal,
-    login,
-    next_step,
-    rights,
-)
-from logcluster.cli.doctor.network import Carrier, Network, reason_of
-from logcluster.cli.global_options import Settings
-from logcluster.model.errors import BrokerNotAvailable, LogClusterError
-from logcluster.model.external import no_external_address
-from logcluster.model.ids import Endpoint
-from logcluster.model.text import count_text
-from logcluster.overview.backlog_checks import QUESTIONS, Question, not_answered
-from logcluster.overview.balance_checks import balance
-from logcluster.overview.cluster_checks import (
+from logcluster.apps.overview.backlog_checks import QUESTIONS, Question, not_answered
+from logcluster.apps.overview.balance_checks import balance
+from logcluster.apps.overview.cluster_checks import (
     NOT_CHECKED,
     RECHECK_MS,
     Check,
@@ -53,9 +36,26 @@ from logcluster.overview.cluster_checks import (
     voters_apart,
     warned,
 )
-from logcluster.overview.coordinators import qualify_partial
-from logcluster.overview.refresh import is_denial
-from logcluster.overview.tiered_leaders import describe_leaders
+from logcluster.apps.overview.coordinators import qualify_partial
+from logcluster.apps.overview.refresh import is_denial
+from logcluster.apps.overview.tiered_leaders import describe_leaders
+from logcluster.cli.admin.acl_text import Resource
+from logcluster.cli.doctor.access import (
+    LOGIN,
+    RIGHTS,
+    ask_rights,
+    ask_who,
+    is_refusal,
+    login,
+    next_step,
+    rights,
+)
+from logcluster.cli.doctor.network import Carrier, Network, reason_of
+from logcluster.cli.global_options import Settings
+from logcluster.model.errors import BrokerNotAvailable, LogClusterError
+from logcluster.model.external import no_external_address
+from logcluster.model.ids import Endpoint
+from logcluster.model.text import count_text
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
@@ -248,10 +248,10 @@ class Examination:
 
     async def _resources_of(self, broker: BrokerFacts) -> list[Check]:
         """Report only faults. The HTTP port may be closed to this machine or this user on purpose."""
-        from logcluster.overview.health import broker_resources
-        from logcluster.overview.scraped_metrics import parse_metrics
-        from logcluster.overview.snapshot import BrokerSnapshot
-        from logcluster.overview.view import broker_row
+        from logcluster.apps.overview.health import broker_resources
+        from logcluster.apps.overview.scraped_metrics import parse_metrics
+        from logcluster.apps.overview.snapshot import BrokerSnapshot
+        from logcluster.apps.overview.view import broker_row
 
         text, _ = await self._try(self._network.metrics(broker))
         if text is None:

@@ -10,8 +10,8 @@ import socket
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
+from logcluster.apps.overview.node_pages import NodePages
 from logcluster.model.errors import BrokerNotAvailable, Disconnected, LogClusterError, TlsHandshakeFailed
-from logcluster.overview.node_pages import NodePages
 from logcluster.wire.grpc_details import root_cause
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from logcluster.apps.overview.cluster_checks import Check, failed, not_checked, passed, warned
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.text import count_text
-from logcluster.overview.cluster_checks import Check, failed, not_checked, passed, warned
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import ThreadedDisk
 from logcluster.runtime.interpreter import PLAIN, running_interpreter

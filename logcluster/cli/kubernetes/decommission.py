@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from logcluster.apps.kubernetes.shrink import find_obstacles, ordinal_of
+from logcluster.apps.overview.balance_checks import PAUSED, describe_blocked
 from logcluster.cli.admin.balance_wait import PATIENCE_MS, blocked_error
 from logcluster.cli.admin.move_wait import Status, follow
 from logcluster.cli.command import CommandFailed, exit_code_of
@@ -18,7 +19,6 @@ from logcluster.cli.output import note
 from logcluster.model.errors import LogClusterError
 from logcluster.model.moves import MoveOrigin, name_brokers
 from logcluster.model.text import count_text, format_size
-from logcluster.overview.balance_checks import PAUSED, describe_blocked
 from logcluster.runtime.clock import Clock, SystemClock
 
 if TYPE_CHECKING:

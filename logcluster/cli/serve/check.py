@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 import typer
 
+from logcluster.apps.overview.cluster_checks import Check, Status, failed, passed, warned
 from logcluster.cli.command import ExitCode
 from logcluster.cli.doctor.node import (
     certificate,
@@ -33,7 +34,6 @@ from logcluster.cli.terminal import echo
 from logcluster.model.errors import CorruptLog, InconsistentClusterId, InvalidConfig, StorageFailure
 from logcluster.model.ids import Endpoint
 from logcluster.model.text import count_text
-from logcluster.overview.cluster_checks import Check, Status, failed, passed, warned
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.process import event_loop_factory
 from logcluster.runtime.scope import TaskScope

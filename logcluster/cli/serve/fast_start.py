@@ -95,9 +95,9 @@ def run(node: NodeConfig, options: ServeOptions, sources: Mapping[str, str] | No
 
         return supervise(node, options.config, options.overrides)
     from logcluster.cli.serve.node_watcher import reporting
+    from logcluster.cli.serve.program import run as run_node
     from logcluster.cli.serve.systemd import Notifier
     from logcluster.model.errors import LogClusterError
-    from logcluster.node.program import run as run_node
     from logcluster.runtime.clock import SystemClock
 
     try:
@@ -115,7 +115,7 @@ def stop_with_parent() -> bool:
     import ctypes
     import signal
 
-    from logcluster.devcluster.processes import PARENT_PID_VARIABLE
+    from logcluster.testing.devcluster.processes import PARENT_PID_VARIABLE
 
     pr_set_pdeathsig = 1
     if sys.platform != "linux":

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
-from logcluster.api.node_health import RECOVERING, not_ready
 from logcluster.cli.serve.systemd import Notifier, ProcessHealth
-from logcluster.node import Node
+from logcluster.node.node import Node
+from logcluster.node.status.health import RECOVERING, not_ready
 from logcluster.runtime.scope import TaskScope
 
 

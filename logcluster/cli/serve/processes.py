@@ -20,16 +20,16 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
-from logcluster.api.node_health import RECOVERING
 from logcluster.cli.serve.systemd import SOCKET_VARIABLE, Notifier, ProcessHealth
 from logcluster.config.node import NodeConfig
-from logcluster.devcluster.probe import readiness_at
-from logcluster.devcluster.processes import own_command, own_environment
 from logcluster.model.backoff import Backoff
-from logcluster.observability import logs
+from logcluster.node.status.health import RECOVERING
+from logcluster.runtime import logs
 from logcluster.runtime.clock import Clock, SystemClock
 from logcluster.runtime.memory_limit import memory_limit_bytes
 from logcluster.runtime.scope import TaskScope
+from logcluster.testing.devcluster.probe import readiness_at
+from logcluster.testing.devcluster.processes import own_command, own_environment
 
 log = logs.get_logger("processes")
 

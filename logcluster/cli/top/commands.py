@@ -1,7 +1,7 @@
 """`logcluster top`: the command and its refresh loop.
 
-`overview.sampling` takes the snapshots, `overview.view` compares them, and `text.py` prints the result. On a terminal,
-the screen is redrawn. Otherwise, each snapshot is a block of text, or one line with -o json.
+`apps.overview.sampling` takes the snapshots, `apps.overview.view` compares them, and `text.py` prints the result. On a
+terminal, the screen is redrawn. Otherwise, each snapshot is a block of text, or one line with -o json.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from logcluster.cli.terminal import echo
 from logcluster.cli.values import wait_ms
 
 if TYPE_CHECKING:
-    from logcluster.overview.sampling import Sampler
+    from logcluster.apps.overview.sampling import Sampler
     from logcluster.runtime.clock import Clock
 
 INTERVAL_MS_MIN: Final = 100
@@ -64,8 +64,8 @@ async def top_command(
     interval_ms = wait_ms(interval_text)
     if interval_ms < INTERVAL_MS_MIN:
         raise typer.BadParameter(f"--interval must be at least {INTERVAL_MS_MIN} ms")
+    from logcluster.apps.overview.sampling import Sampler
     from logcluster.cli.top.login import pages_for
-    from logcluster.overview.sampling import Sampler
     from logcluster.runtime.clock import SystemClock
 
     clock = SystemClock()
@@ -85,8 +85,8 @@ async def show_once(settings: Settings, sampler: Sampler, clock: Clock, *, rows_
     Raises:
         LogClusterError: no broker describes the cluster.
     """
+    from logcluster.apps.overview.view import compare_snapshots
     from logcluster.cli.top.text import print_view, view_json
-    from logcluster.overview.view import compare_snapshots
 
     before = await sampler.sample()
     await clock.sleep_ms(FIRST_INTERVAL_MS)
@@ -99,13 +99,13 @@ async def show_once(settings: Settings, sampler: Sampler, clock: Clock, *, rows_
 
 async def watch(settings: Settings, sampler: Sampler, clock: Clock, *, interval_ms: int, rows_max: int) -> None:
     """Show every snapshot, compared with the one before. One that fails is shown as such, and the next one is taken."""
+    from logcluster.apps.overview.baseline import Baseline
+    from logcluster.apps.overview.health import not_responding
+    from logcluster.apps.overview.steps import at_once
+    from logcluster.apps.overview.view import compare_snapshots
     from logcluster.cli.admin.group_watch import open_screen, print_json_line
     from logcluster.cli.top.text import failed_json, print_verdict, print_view, view_json
     from logcluster.model.errors import LogClusterError
-    from logcluster.overview.baseline import Baseline
-    from logcluster.overview.health import not_responding
-    from logcluster.overview.steps import at_once
-    from logcluster.overview.view import compare_snapshots
 
     screen = open_screen(settings)
     baseline = Baseline()

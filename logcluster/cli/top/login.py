@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
+from logcluster.apps.overview.node_pages import NodePages
 from logcluster.cli.local_node import with_node_login
 from logcluster.cli.passwords import first_line, login_options
-from logcluster.overview.node_pages import NodePages
 
 if TYPE_CHECKING:
     from logcluster.cli.global_options import Settings

@@ -6,17 +6,17 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from logcluster.apps.overview.health import problems_of, warnings_of
+from logcluster.apps.overview.text import span_text
 from logcluster.cli.admin.group_text import clear_text, seconds_text, time_text, total_json
 from logcluster.cli.output import print_table
 from logcluster.cli.terminal import echo
 from logcluster.cli.top.fitting import Row, fit_table, terminal_width, wrapped
 from logcluster.model.text import count_text, format_size
-from logcluster.overview.health import problems_of, warnings_of
-from logcluster.overview.text import span_text
 
 if TYPE_CHECKING:
+    from logcluster.apps.overview.rows import BrokerRow, GroupRow, QueueRow, TopicRow, View
     from logcluster.client.redrive.values import DeadLetterListing
-    from logcluster.overview.rows import BrokerRow, GroupRow, QueueRow, TopicRow, View
 
 
 class Layout(NamedTuple):

@@ -13,7 +13,7 @@ from logcluster.cli.global_options import Settings
 from logcluster.cli.local_node import with_node_login
 from logcluster.cli.passwords import login_options
 from logcluster.client.profiles.settings import FILES, VARIABLES
-from logcluster.devcluster.processes import PARENT_PID_VARIABLE, own_environment
+from logcluster.testing.devcluster.processes import PARENT_PID_VARIABLE, own_environment
 
 
 def inherited_connection(settings: Settings, environment: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, str]]:

@@ -1,1 +1,1 @@
-"""The rules and formats of cloud queues and their HTTP APIs."""
+"""The stored form of SQS and MNS messages, which clients also read, and the rules of move tasks."""

@@ -1,1 +1,1 @@
-"""MQTT without I/O: packets, topic filters, and the state of sessions. See docs/protocol/mqtt.md."""
+"""The formats of stored MQTT messages and sessions, which clients and backups also read."""

@@ -16,7 +16,7 @@ from support.cluster.certificate_files import Files
 from support.cluster.ports import free_base_port
 from support.console_visitor import Visitor
 
-from logcluster.devcluster.processes import ProcessIdentity, ProcessState, state_of
+from logcluster.testing.devcluster.processes import ProcessIdentity, ProcessState, state_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

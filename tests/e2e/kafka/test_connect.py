@@ -13,10 +13,10 @@ import pytest
 from platform_support import COMPACTING, running, wait_until, was_compacted
 
 from chaos.foreign.clients import CONNECT
-from logcluster.devcluster.layout import free_ports
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.sync import connect
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster.layout import free_ports
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(900)]
 OWN_TOPICS = ("connect-configs", "connect-offsets", "connect-status")

@@ -15,10 +15,10 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from kafka_support import PATIENCE_S, new_name
 from support.kafka_library import library_class
 
-from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.groups.admin import DELETE_GROUPS, LIST_GROUPS
-from logcluster.api.kafka.share.groups import DESCRIBE_SHARE_GROUP_OFFSETS, SHARE_GROUP_DESCRIBE
-from logcluster.api.kafka.share.offsets import ALTER_SHARE_GROUP_OFFSETS, DELETE_SHARE_GROUP_OFFSETS
+from logcluster.protocols.kafka.codec.messages import MessageApi
+from logcluster.protocols.kafka.groups.admin import DELETE_GROUPS, LIST_GROUPS
+from logcluster.protocols.kafka.share.groups import DESCRIBE_SHARE_GROUP_OFFSETS, SHARE_GROUP_DESCRIBE
+from logcluster.protocols.kafka.share.offsets import ALTER_SHARE_GROUP_OFFSETS, DELETE_SHARE_GROUP_OFFSETS
 from logcluster.sync import BlockingClient, connect
 from logcluster.testing import Cluster, SyncCluster
 

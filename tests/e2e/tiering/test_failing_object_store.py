@@ -15,9 +15,9 @@ from support.s3 import needs_weed
 from typer.testing import CliRunner
 
 from chaos.object_store import SECRET
+from logcluster.apps.overview.scraped_metrics import parse_metrics
 from logcluster.cli.app import app
 from logcluster.model.errors import RemoteDataDamaged
-from logcluster.overview.scraped_metrics import parse_metrics
 from logcluster.sync import connect
 from logcluster.testing import Cluster
 

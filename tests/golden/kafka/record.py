@@ -21,11 +21,11 @@ sys.path.insert(0, str(ROOT))
 
 from chaos.foreign.clients import KINDS, Unavailable  # noqa: E402 - found by the path above
 from chaos.foreign.conversation import ForeignClient, ForeignError  # noqa: E402
-from logcluster.api.kafka.connection import KafkaConnection  # noqa: E402
+from logcluster.component_list import COMPONENTS  # noqa: E402
 from logcluster.config import load  # noqa: E402
-from logcluster.devcluster.layout import free_ports  # noqa: E402
-from logcluster.node import Node  # noqa: E402
-from logcluster.node.component_list import COMPONENTS  # noqa: E402
+from logcluster.node.node import Node  # noqa: E402
+from logcluster.protocols.kafka.connection import KafkaConnection  # noqa: E402
+from logcluster.testing.devcluster.layout import free_ports  # noqa: E402
 
 FRAMES = Path(__file__).with_name("frames.jsonl")
 RECORDS = [[number % 2, None, f"k{number}", f"v{number}", [], 1_700_000_000_000 + number] for number in range(4)]

@@ -14,18 +14,18 @@ import pytest
 
 import logcluster.sync
 from logcluster import Acl, AclOperation, QuotaKey, ResourceType
-from logcluster.api.amqp.methods import Basic, Channel, Confirm, Connection, Queue, encode
-from logcluster.api.connections.socket import peer_of
 from logcluster.broker.authentication.identity import Peer
 from logcluster.core.amqp.frames import content_frames
 from logcluster.core.amqp.tables import encode_table
-from logcluster.devcluster.layout import free_ports
 from logcluster.model.routing.entries import resource_name
-from logcluster.node.amqp import Amqp
+from logcluster.protocols.amqp.component import Amqp
+from logcluster.protocols.amqp.methods import Basic, Channel, Confirm, Connection, Queue, encode
+from logcluster.protocols.connections.socket import peer_of
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.rpc.tls import client_context
 from logcluster.runtime.entropy import SystemEntropy
 from logcluster.testing import Cluster, InProcessCluster
+from logcluster.testing.devcluster.layout import free_ports
 from tests.support.amqp_socket import AmqpSocket, amqp_socket, publish_frames
 from tests.support.authentication.token_issuer import AUDIENCE, Issuer
 from tests.support.cluster.certificate_files import Files
@@ -68,14 +68,14 @@ def test_a_remote_peer_without_tls_is_a_guest_until_there_are_users(
     def remote(transport: asyncio.BaseTransport, listener: str, *, is_external: bool) -> tuple[Peer, None]:
         return Peer(listener, "192.0.2.1", is_encrypted=False, is_external=is_external), None
 
-    monkeypatch.setattr("logcluster.api.connections.connection.peer_of", remote)
+    monkeypatch.setattr("logcluster.protocols.connections.connection.peer_of", remote)
     with amqp_socket(cluster.amqp_url) as guest, logcluster.sync.connect() as admin:
         assert guest.open().call(Queue.Declare, queue="q").queue == "q"
         admin.admin.create_user("root", PASSWORD, superuser=True)
     known_everywhere(cluster, "users")
     with amqp_socket(cluster.amqp_url) as raw:
         assert "only over TLS" in raw.log_in("root", PASSWORD).reply_text
-    monkeypatch.setattr("logcluster.api.connections.connection.peer_of", peer_of)
+    monkeypatch.setattr("logcluster.protocols.connections.connection.peer_of", peer_of)
     with amqp_socket(cluster.amqp_url) as raw:
         assert isinstance(raw.authenticate("AMQPLAIN", amqplain(PASSWORD)), Connection.Tune)
     for mechanism, response in (("AMQPLAIN", amqplain("wrong")), ("AMQPLAIN", b"\xff"), ("EXTERNAL", b"root")):
@@ -200,7 +200,7 @@ def test_a_full_disk_blocks_publishers_and_loses_nothing(cluster: InProcessClust
 
 @pytest.mark.long
 def test_a_client_that_never_reads_is_dropped(cluster: InProcessCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.api.connections.connection.CLOGGED_TIMEOUT_MS", 1)
+    monkeypatch.setattr("logcluster.protocols.connections.connection.CLOGGED_TIMEOUT_MS", 1)
     returned = encode(1, Basic.Publish, mandatory=True) + content_frames(1, b"\0\0", bytes(100_000), 131_072)
     with amqp_socket(cluster.amqp_url) as raw, suppress(ConnectionError):
         raw.open(heartbeat_s=2)

@@ -84,7 +84,7 @@ def test_an_expiration_counts_from_the_commit(urls: list[str], monkeypatch) -> N
         channel.tx_select()
         channel.queue_declare("tx-slow")
         with monkeypatch.context() as patch:
-            patch.setattr("logcluster.api.amqp.publisher.stamp_ms", lambda clock: clock.now_ms() - 3_600_000)
+            patch.setattr("logcluster.protocols.amqp.publisher.stamp_ms", lambda clock: clock.now_ms() - 3_600_000)
             channel.basic_publish("", "tx-slow", b"kept", pika.BasicProperties(expiration="600000"))
             channel.basic_qos()
         channel.tx_commit()
@@ -94,7 +94,7 @@ def test_an_expiration_counts_from_the_commit(urls: list[str], monkeypatch) -> N
 @pytest.mark.parametrize("is_transactional", [False, True])
 def test_an_expiration_counts_from_the_latest_clock(urls, monkeypatch, is_transactional):
     name = f"latest-clock-{uuid4()}"  # ablations repeat this test on one cluster
-    monkeypatch.setattr("logcluster.api.amqp.publisher.stamp_ms", lambda clock: clock.now_ms() + 3_600_000)
+    monkeypatch.setattr("logcluster.protocols.amqp.publisher.stamp_ms", lambda clock: clock.now_ms() + 3_600_000)
     with connect(urls[2]) as connection:
         channel = connection.channel()
         channel.queue_declare(name)

@@ -13,14 +13,14 @@ from contextlib import suppress
 
 import pytest
 
-from logcluster.api.amqp.consumers import Consumers
-from logcluster.api.amqp.deliveries import Deliveries, Source
-from logcluster.api.amqp.methods import Basic, Channel, Confirm, Connection, Queue, Tx, encode
-from logcluster.api.amqp.unsettled import Unsettled
 from logcluster.broker.relay import publishing
 from logcluster.core.amqp.frames import BODY, HEADER, HEARTBEAT, METHOD, PROTOCOL_HEADER, content_frames, frame
 from logcluster.core.amqp.tables import encode_table
 from logcluster.model.routing.messages import Delivered
+from logcluster.protocols.amqp.consumers import Consumers
+from logcluster.protocols.amqp.deliveries import Deliveries, Source
+from logcluster.protocols.amqp.methods import Basic, Channel, Confirm, Connection, Queue, Tx, encode
+from logcluster.protocols.amqp.unsettled import Unsettled
 from logcluster.runtime.loop_budget import TURN_COST_MAX
 from logcluster.testing import InProcessCluster
 from tests.support.amqp_socket import AmqpSocket, amqp_socket, publish_frames
@@ -235,7 +235,7 @@ def test_a_close_that_crosses_a_refused_frame_is_answered(client: AmqpSocket) ->
 
 
 def test_the_consumers_of_a_connection_are_limited(client: AmqpSocket, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.api.amqp.consumers.CONNECTION_CONSUMERS_MAX", 1)
+    monkeypatch.setattr("logcluster.protocols.amqp.consumers.CONNECTION_CONSUMERS_MAX", 1)
     name = client.call(Queue.Declare, exclusive=True).queue
     client.call(Basic.Cancel, consumer_tag=client.call(Basic.Consume).consumer_tag)
     assert isinstance(client.call(Basic.Consume), Basic.ConsumeOk)
@@ -259,7 +259,7 @@ def test_the_channels_of_a_connection_close_over_many_turns(
         close(self)
 
     monkeypatch.setattr(Consumers, "close", noted)
-    monkeypatch.setattr("logcluster.api.amqp.commands.SOURCE_CLOSE_COST", TURN_COST_MAX)
+    monkeypatch.setattr("logcluster.protocols.amqp.commands.SOURCE_CLOSE_COST", TURN_COST_MAX)
     assert isinstance(client.call(Connection.Close, 0), Connection.CloseOk)
     assert events[:3] == ["close", "turn", "close"]
 
@@ -314,7 +314,7 @@ def test_large_properties_are_delivered_over_many_turns(client: AmqpSocket, monk
 
 
 def test_a_transaction_is_bounded(client: AmqpSocket, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.api.amqp.publisher.TRANSACTION_BYTES_MAX", 10_000)
+    monkeypatch.setattr("logcluster.protocols.amqp.publisher.TRANSACTION_BYTES_MAX", 10_000)
     client.call(Tx.Select)
     client.socket.sendall(publish_frames("none", b"") * 100)
     assert "commit more often" in client.method().reply_text

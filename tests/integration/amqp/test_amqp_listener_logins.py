@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import logcluster.sync
-from logcluster.api.amqp.methods import Connection, Queue
-from logcluster.node import Node
+from logcluster.node.node import Node
+from logcluster.protocols.amqp.methods import Connection, Queue
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.testing import Cluster, InProcessCluster
 from tests.support.amqp_socket import amqp_socket

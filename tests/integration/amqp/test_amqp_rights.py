@@ -9,7 +9,7 @@ from pika.exceptions import ChannelClosedByBroker, ProbableAccessDeniedError, Pr
 
 import logcluster.sync
 from logcluster import Acl, AclOperation, QuotaKey, ResourceType
-from logcluster.api.amqp.methods import Channel, Queue
+from logcluster.protocols.amqp.methods import Channel, Queue
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.testing import InProcessCluster
 from tests.support.amqp_socket import amqp_socket

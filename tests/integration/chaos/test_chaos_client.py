@@ -15,8 +15,8 @@ from typing import Any
 import pytest
 
 from chaos.histories import check_history, incidents, merge, promised_ends
-from logcluster.check.history import Event
 from logcluster.testing import Cluster
+from logcluster_sim.check.history import Event
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 

@@ -25,10 +25,10 @@ import pytest
 import logcluster
 from logcluster.broker.coordinators.schedules.dispatcher import ScheduleDispatcher
 from logcluster.broker.requests.admin import AdminRequests
-from logcluster.devcluster.layout import free_ports
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.rpc.lane.network import LaneProtocol
 from logcluster.testing import BrokerFailed, InProcessCluster
+from logcluster.testing.devcluster.layout import free_ports
 from logcluster.testing.network import BrokerNetwork, ReservedPorts
 
 

@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from logcluster.api.kafka.groups.offsets import GroupOffsetRequests
 from logcluster.model.errors import NotCoordinator
+from logcluster.protocols.kafka.groups.offsets import GroupOffsetRequests
 from logcluster.testing import InProcessCluster
 
 

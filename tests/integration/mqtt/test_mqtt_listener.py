@@ -17,14 +17,14 @@ import pytest
 from paho.mqtt.enums import CallbackAPIVersion
 
 import logcluster.sync
-from logcluster.api.mqtt.conversation import PAUSE_BYTES
-from logcluster.api.mqtt.listener import MqttListener
 from logcluster.core.mqtt.codec import packets as p
 from logcluster.core.mqtt.codec.properties import Property
-from logcluster.core.mqtt.readers import WINDOW_BYTES
 from logcluster.core.mqtt.requests import Subscription
 from logcluster.model.limits import KIB, MIB
-from logcluster.node.mqtt import Mqtt
+from logcluster.protocols.mqtt.core.readers import WINDOW_BYTES
+from logcluster.protocols.mqtt.listener.component import Mqtt
+from logcluster.protocols.mqtt.listener.conversation import PAUSE_BYTES
+from logcluster.protocols.mqtt.listener.listener import MqttListener
 from logcluster.rpc.acceptor import ACCEPTS_PER_TURN
 from logcluster.rpc.lane.network import HANDSHAKES_PER_TURN, LaneProtocol, TcpNetwork
 from logcluster.testing import Cluster, InProcessCluster

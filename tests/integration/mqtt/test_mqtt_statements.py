@@ -18,10 +18,10 @@ from urllib.parse import urlsplit
 import pytest
 
 from logcluster.core.mqtt.codec import packets as p
-from logcluster.core.mqtt.codec.encoding import encode
 from logcluster.core.mqtt.codec.packets import V3, V5
 from logcluster.core.mqtt.codec.properties import Property
 from logcluster.core.mqtt.requests import SEND_IF_NEW, SEND_NEVER, Subscription
+from logcluster.protocols.mqtt.core.encoding import encode
 from logcluster.testing import InProcessCluster
 from tests.support.mosquitto import mosquitto
 from tests.support.mqtt_socket import MqttSocket, mqtt_socket

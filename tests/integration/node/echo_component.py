@@ -4,8 +4,8 @@ import asyncio
 
 import grpc
 
-from logcluster.metrics.node_sources import server_source
 from logcluster.node.component import Component, Listener
+from logcluster.node.metrics.node_sources import server_source
 
 ECHO_METHOD = "/example.Echo/Echo"
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 import logcluster
-from logcluster.devcluster.cluster import NodeProcesses
-from logcluster.devcluster.layout import free_ports, plan_nodes
 from logcluster.runtime.entropy import SystemEntropy
+from logcluster.testing.devcluster.cluster import NodeProcesses
+from logcluster.testing.devcluster.layout import free_ports, plan_nodes
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 DRAIN_TIMEOUT = "25s"

@@ -15,14 +15,14 @@ import pytest
 from echo_component import ECHO_METHOD, Echo
 
 import logcluster.node
+from logcluster.component_list import COMPONENTS, on_brokers
 from logcluster.config import load
-from logcluster.devcluster.layout import free_ports
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.invariants import InvariantViolation
-from logcluster.node import Node
 from logcluster.node.component import Component
-from logcluster.node.component_list import COMPONENTS, on_brokers
-from logcluster.node.groups import Groups
+from logcluster.node.components.groups import Groups
+from logcluster.node.node import Node
+from logcluster.testing.devcluster.layout import free_ports
 
 
 @pytest.fixture

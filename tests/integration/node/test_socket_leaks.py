@@ -16,14 +16,14 @@ from support.leaks.census import growth, live_objects, take_census
 from support.leaks.churn import low_limits
 
 import logcluster
-from logcluster.api.kafka.api_versions import API_VERSIONS
+from logcluster.component_list import COMPONENTS
 from logcluster.config import load
-from logcluster.devcluster.layout import free_ports
 from logcluster.model.ids import Endpoint
-from logcluster.node import Node
-from logcluster.node.component_list import COMPONENTS
+from logcluster.node.node import Node
+from logcluster.protocols.kafka.api_versions import API_VERSIONS
 from logcluster.rpc.lane.network import TcpNetwork
 from logcluster.runtime.clock import SystemClock
+from logcluster.testing.devcluster.layout import free_ports
 
 pytestmark = pytest.mark.small
 
@@ -175,4 +175,4 @@ async def test_connections_that_stay_open_are_named(tmp_path):
     assert "open files: " in report
     assert "live objects of ssl.SSLObject: " in report
     assert "live objects of builtins.list: " in report
-    assert "\nobjects of logcluster.api.kafka.connection." in report
+    assert "\nobjects of logcluster.protocols.kafka.connection." in report

@@ -10,10 +10,10 @@ import pytest
 import pytest_asyncio
 
 from logcluster import Client, ConsumerRecord
-from logcluster.devcluster.processes import ProcessState
 from logcluster.record.dead_letters import read_history
 from logcluster.runtime.failpoints import ENVIRONMENT_VARIABLE
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster.processes import ProcessState
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(180)]
 

@@ -18,7 +18,7 @@ from logcluster.model.queues import (
     QueueRecordState,
     QueueStateChange,
 )
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
 
 SETTINGS = {"queues__partitions": 3}
 TIMEOUT_MS = 20_000

@@ -15,7 +15,6 @@ from support.cluster.certificate_files import Files
 
 import logcluster
 from logcluster.client.client import Client
-from logcluster.devcluster.layout import Settings
 from logcluster.model.errors import AuthenticationFailed, LogClusterError
 from logcluster.model.ids import Endpoint
 from logcluster.model.rights import (
@@ -31,6 +30,7 @@ from logcluster.model.rights import (
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.rpc.tls import client_context
 from logcluster.testing import Cluster
+from logcluster.testing.devcluster.layout import Settings
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 

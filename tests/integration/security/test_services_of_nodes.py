@@ -7,12 +7,12 @@ from pathlib import Path
 
 import grpc
 
-from logcluster.api.operations import OPERATIONS
 from logcluster.broker.requests.access import Operation
+from logcluster.component_list import COMPONENTS
 from logcluster.config import load
-from logcluster.devcluster.layout import free_ports
-from logcluster.node import Node
-from logcluster.node.component_list import COMPONENTS
+from logcluster.node.node import Node
+from logcluster.node.services.operations import OPERATIONS
+from logcluster.testing.devcluster.layout import free_ports
 
 
 async def test_grpc_has_no_service_of_nodes(tmp_path: Path) -> None:

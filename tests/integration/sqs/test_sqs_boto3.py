@@ -20,7 +20,7 @@ from botocore.exceptions import ClientError
 import logcluster.sync
 from logcluster.model.limits import MIB
 from logcluster.model.rights import Acl, AclOperation, ResourceType
-from logcluster.node.sqs import Sqs
+from logcluster.protocols.sqs.listener.component import Sqs
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.testing import Cluster, InProcessCluster
 from tests.support.cluster.certificate_files import Files

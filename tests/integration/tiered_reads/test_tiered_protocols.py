@@ -25,13 +25,13 @@ from support.mqtt_socket import mqtt_socket
 import logcluster
 import logcluster.sync
 from logcluster.apps.backup import create_backup, restore_backup, tiered
-from logcluster.broker.mqtt.log_reads import LogReads
 from logcluster.client.fetching import stalls
 from logcluster.client.records import Timestamp
 from logcluster.core.mqtt.codec.properties import Property
 from logcluster.model.errors import LeaderNotAvailable, OffsetOutOfRange, RemoteDataDamaged, RemoteStorageUnavailable
-from logcluster.node.tiering import TieredStorage
+from logcluster.node.components.tiering import TieredStorage
 from logcluster.objects.folder_store import FolderStore
+from logcluster.protocols.mqtt.sessions.log_reads import LogReads
 from logcluster.testing import InProcessCluster
 
 pytestmark = pytest.mark.timeout(90)

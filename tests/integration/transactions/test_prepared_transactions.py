@@ -30,7 +30,7 @@ from logcluster.model.errors import (
     TransactionAborted,
     TransactionalIdNotFound,
 )
-from logcluster.node.transactions import Transactions
+from logcluster.node.components.transactions import Transactions
 from logcluster.wire.gen.logcluster.v1 import transactions_pb2 as pb
 
 SETTINGS = {"transactions__partitions": 4}

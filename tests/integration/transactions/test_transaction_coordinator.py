@@ -21,7 +21,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicIdPartition
 from logcluster.model.transactions import Outcome, TransactionIdentity
-from logcluster.node.transactions import Transactions
+from logcluster.node.components.transactions import Transactions
 
 SETTINGS = {"transactions__partitions": 2, "transactions__timeout_default_ms": 3_000}
 

@@ -19,8 +19,8 @@ from support.sim.backup_scene import (
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.apps.backup.state.outcomes import Outcomes
 from logcluster.apps.backup.state.translation import Translation
-from logcluster.sim.standby.book import LETTERS, is_rejected
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.standby.book import LETTERS, is_rejected
+from logcluster_sim.world import World, WorldOptions
 
 
 class Taken(NamedTuple):

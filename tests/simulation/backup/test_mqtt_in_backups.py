@@ -9,14 +9,14 @@ from support.sim.mqtt_sessions import MqttCluster
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.apps.backup.state import importer, mqtt
 from logcluster.apps.backup.targets import Targets
-from logcluster.broker.mqtt.forwarder import LineForwarder
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.messages import Properties, Publication
 from logcluster.core.mqtt.requests import Will
-from logcluster.core.mqtt.sessions import Sessions
 from logcluster.model.errors import BackupRefused, InvalidRequest
 from logcluster.model.ids import TopicPartition
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
+from logcluster.protocols.mqtt.core.sessions import Sessions
+from logcluster.protocols.mqtt.sessions.forwarder import LineForwarder
 from logcluster.wire.mqtt_records import encode_record
 
 NAMES = [f"sleeper-{number}" for number in range(5)]

@@ -17,7 +17,7 @@ from logcluster.core.metadata.topic_config import TTL_START_KEY
 from logcluster.model.caller import THIS_NODE
 from logcluster.model.errors import BackupRefused, ClusterAuthorizationFailed, RequestTimedOut
 from logcluster.model.routing.entries import Binding, Definitions, Exchange, NamedQueue
-from logcluster.node.cloud_queues import CloudQueues
+from logcluster.protocols.sqs.queues.component import CloudQueues
 
 TTL_MS = 3_000
 LATER_MS = 65_000

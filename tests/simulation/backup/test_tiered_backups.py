@@ -6,7 +6,7 @@ from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.apps.backup import create_backup, restore_backup, tiered
 from logcluster.model.errors import InvalidConfig, RemoteDataDamaged, RemoteStorageUnavailable, RequestTimedOut
-from logcluster.sim.tiering.store import StoreClient
+from logcluster_sim.tiering.store import StoreClient
 
 
 @pytest.mark.parametrize("reaches_store", [True, False])

@@ -6,14 +6,14 @@ from unittest.mock import AsyncMock
 import pytest
 from support.sim.cloud_queues import CloudCluster
 
+from logcluster.apps.overview import backlog_checks
+from logcluster.apps.overview.dead_letter_counting import RECHECK_MS, DeadLetterCounter
+from logcluster.apps.overview.monitor import Monitor
 from logcluster.client.admin.calls import TOPIC_SPREAD_MS
 from logcluster.client.admin.queue_descriptions import QueueFacts
 from logcluster.model import errors
 from logcluster.model.cloud.queues import Redrive
 from logcluster.model.rights import ResourceType
-from logcluster.overview import backlog_checks
-from logcluster.overview.dead_letter_counting import RECHECK_MS, DeadLetterCounter
-from logcluster.overview.monitor import Monitor
 from logcluster.runtime.scope import TaskScope
 
 

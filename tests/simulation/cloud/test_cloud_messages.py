@@ -16,7 +16,6 @@ from logcluster.broker.leases import deduplication, leader
 from logcluster.broker.queues import stalls
 from logcluster.broker.queues.host import LocalQueues
 from logcluster.core.cloud.records import delivered_attributes, details_of
-from logcluster.core.cloud.sqs.message_attributes import AttributeFilter
 from logcluster.model.cloud.messages import MessageAttribute, NewMessage
 from logcluster.model.cloud.queues import Redrive
 from logcluster.model.errors import (
@@ -30,9 +29,10 @@ from logcluster.model.errors import (
 )
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.routing.messages import Message
-from logcluster.node.cloud_queues import CloudMessaging
-from logcluster.node.leases import LeasesComponent
-from logcluster.node.queues import Queues
+from logcluster.node.components.leases import LeasesComponent
+from logcluster.node.components.queues import Queues
+from logcluster.protocols.sqs.core.aws.message_attributes import AttributeFilter
+from logcluster.protocols.sqs.queues.component import CloudMessaging
 from tests.support.sim.cloud_queues import CALLER, CloudCluster
 
 

@@ -5,11 +5,11 @@ import asyncio
 import pytest
 from support.sim.cloud_queues import CloudCluster
 
-from logcluster.broker.cloud import moves
 from logcluster.model import errors
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.cloud.queues import Redrive
 from logcluster.model.rights import QuotaKey
+from logcluster.protocols.sqs.queues import moves
 
 
 async def with_dead_letters(cluster, numbers_by_queue, *, dead="dead", **options):

@@ -8,9 +8,9 @@ from support.sim.cloud_queues import CloudCluster
 
 from logcluster.apps.backup import create_backup, restore_backup
 from logcluster.core.queues import pages, parking, read_ahead
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
 from logcluster.record.queue_records import decode_joined
-from logcluster.sim.run import RunOptions, run_seed
+from logcluster_sim.run import RunOptions, run_seed
 
 
 @pytest.fixture(autouse=True)

@@ -11,7 +11,6 @@ from logcluster.broker.catalog.topics import QueueTopics
 from logcluster.broker.requests import audit
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin.topics import ALTER_GROUP_CONFIG, ALTER_TOPIC_CONFIG
-from logcluster.broker.requests.cloud_queues import CloudQueueRequests
 from logcluster.core.controller.requests import AlterGroupConfig, AlterTopicConfig
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.named_queues import catalog_epoch_of
@@ -19,8 +18,9 @@ from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model import errors
 from logcluster.model.cloud.queues import Redrive
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
-from logcluster.node.catalog import CatalogComponent
-from logcluster.node.leases import LeasesComponent
+from logcluster.node.components.catalog import CatalogComponent
+from logcluster.node.components.leases import LeasesComponent
+from logcluster.protocols.sqs.queues.queue_requests import CloudQueueRequests
 
 UNLIMITED = str(2**31 - 1)
 TTL, LIMIT, TARGET = "queue.message.ttl.ms", "queue.delivery.count.limit", "queue.dead.letter.topic"

@@ -13,7 +13,7 @@ from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.core.queues.deliveries import Settlement
 from logcluster.model.caller import Caller
 from logcluster.model.errors import QueueFull
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
 from logcluster.record.builder import build_batch
 
 ANN, BOB = (Caller(name, "test", "127.0.0.1", "") for name in ("ann", "bob"))

@@ -14,15 +14,15 @@ from support.sim.cloud_queues import CloudCluster
 
 from logcluster.apps.console.app import create_app
 from logcluster.apps.console.options import ConsoleOptions
+from logcluster.apps.overview import backlog_checks
+from logcluster.apps.overview.node_pages import NodePages
 from logcluster.cli.admin import dlq, queue
 from logcluster.cli.global_options import Settings
-from logcluster.metrics.queue_depths import QueueDepths
 from logcluster.model import errors
 from logcluster.model.cloud.queues import Redrive
 from logcluster.model.routing.entries import NamedQueue, resource_name
-from logcluster.node.queues import Queues
-from logcluster.overview import backlog_checks
-from logcluster.overview.node_pages import NodePages
+from logcluster.node.components.queues import Queues
+from logcluster.node.metrics.queue_depths import QueueDepths
 
 AUDIT = "audit <b>log/EU"
 AUDIT_GROUP = resource_name("/", AUDIT)

@@ -10,15 +10,15 @@ from support.sim.cloud_queues import CloudCluster
 from logcluster.broker.leases.ports import LeasedQueue
 from logcluster.broker.queues.gaps import UnreadGaps
 from logcluster.broker.queues.sessions import OpenSession
-from logcluster.core.cloud.mns import errors as mns_errors
 from logcluster.core.queues import read_ahead
 from logcluster.model.caller import Caller
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.errors import LimitExceeded, Overloaded, QueueFull
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.routing.messages import Message
-from logcluster.node.leases import LeasesComponent
-from logcluster.node.queues import Queues
+from logcluster.node.components.leases import LeasesComponent
+from logcluster.node.components.queues import Queues
+from logcluster.protocols.sqs.core.mns import errors as mns_errors
 
 
 class Scene(CloudCluster):

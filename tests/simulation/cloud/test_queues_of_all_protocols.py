@@ -6,6 +6,7 @@ from unittest import mock
 import pytest
 from support.sim.cloud_queues import CloudCluster
 
+from logcluster.apps.overview import backlog_checks
 from logcluster.broker.queues.partition_driver import RECEIVER_MS
 from logcluster.broker.relay.ports import BODY_SIZE_BYTES_MAX
 from logcluster.client.admin.queues import QueueAdmin
@@ -14,7 +15,6 @@ from logcluster.model import errors
 from logcluster.model.cloud.messages import MessageAttribute
 from logcluster.model.cloud.queues import Redrive
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, resource_name
-from logcluster.overview import backlog_checks
 
 AUDIT = "audit log/EU"
 AUDIT_GROUP = resource_name("/", AUDIT)

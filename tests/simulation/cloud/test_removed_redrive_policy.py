@@ -12,7 +12,7 @@ from logcluster.broker.queues.dead_letter_topics import DeadLetterTopics
 from logcluster.broker.queues.dead_letters import LETTERS_PER_BATCH_MAX
 from logcluster.model.cloud.queues import Redrive
 from logcluster.model.errors import NotEnoughReplicas
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
 
 
 def sender_type(cluster):

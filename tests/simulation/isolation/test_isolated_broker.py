@@ -9,7 +9,7 @@ from support.sim.relays import Relays
 
 from logcluster.model.errors import LogClusterError
 from logcluster.model.internal_topics import GROUP_TOPIC
-from logcluster.sim.workload.kafka.cluster import AGES, NO_ID, Cluster
+from logcluster_sim.workload.kafka.cluster import AGES, NO_ID, Cluster
 
 KAFKA_API_VERSIONS = bytes.fromhex("0000000a 0012 0000 00000001 0000")
 MQTT_CONNECT = b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x00\x00\x01d"

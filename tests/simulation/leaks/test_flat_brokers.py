@@ -4,10 +4,10 @@ import pytest
 from support.leaks.churn import Churn
 from support.leaks.traffic import TOPIC
 
-from logcluster.api.amqp.connection import AmqpConnection
 from logcluster.broker.replication.compactor import Compactor
 from logcluster.broker.requests.access import Access
 from logcluster.model import internal_topics as internal
+from logcluster.protocols.amqp.connection import AmqpConnection
 
 MOVED = (TOPIC, internal.GROUP_TOPIC, internal.TRANSACTION_TOPIC, internal.CATALOG_TOPIC, internal.MQTT_SESSIONS_TOPIC)
 STAYING = ("mqtt", internal.QUEUE_TOPIC, internal.SCHEDULE_TOPIC, internal.MQTT_RETAINED_TOPIC)
@@ -69,7 +69,7 @@ def test_planted_leaks_are_named(monkeypatch):
     with pytest.raises(AssertionError) as failure:
         churn.assert_no_leaks(lambda: churn.visit("amqp", drops=False), rounds=3)
     report = str(failure.value)
-    assert "objects of logcluster.api.amqp.connection.AmqpConnection: 4 -> 7 -> 10 -> 13 -> 16" in report
+    assert "objects of logcluster.protocols.amqp.connection.AmqpConnection: 4 -> 7 -> 10 -> 13 -> 16" in report
     assert "length of Node.closed: 3 -> 6 -> 9 -> 12 -> 15" in report
     assert "length of Access.numbers: 4 -> 7 -> 10 -> 13 -> 16" in report
     assert f"bytes of {internal.CATALOG_TOPIC}: " in report

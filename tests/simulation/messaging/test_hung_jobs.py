@@ -7,11 +7,11 @@ from types import SimpleNamespace
 from unittest import mock
 
 from logcluster.apps.console.pages.queues.diagnosis import diagnose
+from logcluster.apps.overview import backlog_checks
 from logcluster.broker.queues import worker_descriptions
 from logcluster.broker.queues.reported_workers import WORKER_SIZE_BYTES
-from logcluster.metrics.queue_depths import QueueDepths
-from logcluster.node.queues import Queues
-from logcluster.overview import backlog_checks
+from logcluster.node.components.queues import Queues
+from logcluster.node.metrics.queue_depths import QueueDepths
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 from tests.support.sim.work import scenario, seen
 

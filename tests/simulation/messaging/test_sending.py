@@ -7,18 +7,18 @@ import pytest
 from support.sim.producers import leader_of, numbered, open_token, with_topic
 from support.sim.teams import ANN, ROOT
 
-from logcluster.core.messaging.producer_tokens import EPOCH_MAX, SEQUENCES_MAX, decode_token
 from logcluster.model import errors
 from logcluster.model.hashing import PARTITIONERS
 from logcluster.model.internal_topics import SCHEDULE_TOPIC
 from logcluster.model.rights import PRODUCER_BYTE_RATE, QuotaKey
-from logcluster.node.messaging import Messaging
+from logcluster.protocols.grpc.messaging.component import Messaging
+from logcluster.protocols.grpc.messaging.core.producer_tokens import EPOCH_MAX, SEQUENCES_MAX, decode_token
 from logcluster.rpc.delegation import ON_BEHALF_OF_KEY, encode_caller
-from logcluster.sim.workload.messaging.client import Sender, Stored
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2, controller_pb2_grpc
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, messaging_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.admin_pb2_grpc import AdminServiceStub
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import OutgoingRecord as Record
+from logcluster_sim.workload.messaging.client import Sender, Stored
 
 
 async def send(client, token, records, **fields):

@@ -6,15 +6,14 @@ import pytest
 from support.sim.producers import leader_of, numbered, open_token, with_topic
 
 from logcluster import Timestamp
-from logcluster.core.messaging.lane_tokens import Lane, decode_lane_token
-from logcluster.core.messaging.producer_tokens import EPOCH_MAX
-from logcluster.messaging.sending_batches import LINGER_MS
 from logcluster.model import errors
 from logcluster.model.hashing import PARTITIONERS
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.limits import SEQUENCE_MAX
 from logcluster.model.rights import PRODUCER_BYTE_RATE, QuotaKey
-from logcluster.sim.workload.messaging.batch_sender import BatchSender, encode_records
+from logcluster.protocols.grpc.messaging.core.lane_tokens import Lane, decode_lane_token
+from logcluster.protocols.grpc.messaging.core.producer_tokens import EPOCH_MAX
+from logcluster.protocols.grpc.messaging.sending_batches import LINGER_MS
 from logcluster.wire.gen.logcluster.v1 import admin_pb2, messaging_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.admin_pb2_grpc import AdminServiceStub
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import (
@@ -24,6 +23,7 @@ from logcluster.wire.gen.logcluster.v1.messaging_pb2 import (
     BATCH_OUTCOME_STORED as STORED,
     OutgoingRecord as Record,
 )
+from logcluster_sim.workload.messaging.batch_sender import BatchSender, encode_records
 
 
 def batch(*records, after=None, partition_count=1, **fields):

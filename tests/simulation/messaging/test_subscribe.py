@@ -8,16 +8,16 @@ from unittest.mock import patch
 import pytest
 from support.sim.subscriptions import drain, error_of, places, received, span, with_scene
 
-from logcluster.messaging.cursors import cursor_of
-from logcluster.messaging.subscribing.stream import SILENCE_MS, TAKEOVER_MS
-from logcluster.messaging.transacting_coordinators import Coordinators
 from logcluster.model import errors
 from logcluster.model.internal_topics import GROUP_TOPIC
 from logcluster.model.limits import KIB, MIB
 from logcluster.model.rights import CONSUMER_BYTE_RATE, AclOperation, QuotaKey
-from logcluster.sim.workload.messaging.client import Transactor
+from logcluster.protocols.grpc.messaging.cursors import cursor_of
+from logcluster.protocols.grpc.messaging.subscribing.stream import SILENCE_MS, TAKEOVER_MS
+from logcluster.protocols.grpc.messaging.transacting_coordinators import Coordinators
 from logcluster.wire.gen.logcluster.v1 import groups_pb2, messaging_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.groups_pb2_grpc import GroupServiceStub
+from logcluster_sim.workload.messaging.client import Transactor
 
 
 @with_scene()

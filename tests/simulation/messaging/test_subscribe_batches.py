@@ -8,13 +8,13 @@ from unittest.mock import patch
 
 from support.sim.subscriptions import drain, error_of, received, span, with_scene
 
-from logcluster.messaging.subscribing import parts
 from logcluster.model import errors
 from logcluster.model.limits import KIB, MIB
+from logcluster.protocols.grpc.messaging.subscribing import parts
 from logcluster.record.compression import Compression
 from logcluster.record.expiry import expiry_header
-from logcluster.sim.workload.messaging.subscription import Subscription, records_of
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
+from logcluster_sim.workload.messaging.subscription import Subscription, records_of
 
 ENCODED = ["encoded"]
 

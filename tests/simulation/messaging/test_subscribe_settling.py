@@ -6,11 +6,11 @@ import asyncio
 
 from support.sim.subscriptions import drain, error_of, received, span, with_scene
 
+from logcluster.apps.overview.group_names import name_in_event, name_of_member
 from logcluster.model import errors
 from logcluster.model.internal_topics import GROUP_TOPIC
-from logcluster.overview.group_names import name_in_event, name_of_member
-from logcluster.sim.workload.messaging.client import Transactor
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
+from logcluster_sim.workload.messaging.client import Transactor
 
 SHORT = {"groups.rebalance_timeout_ms": 2_000, "formats": ["encoded"]}
 

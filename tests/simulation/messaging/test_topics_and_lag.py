@@ -7,9 +7,9 @@ from support.sim.producers import leader_of, numbered, with_topic
 
 from logcluster.model import errors
 from logcluster.model.rights import AclOperation
-from logcluster.node.messaging import Messaging
-from logcluster.sim.workload.messaging.batch_sender import BatchSender
+from logcluster.protocols.grpc.messaging.component import Messaging
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
+from logcluster_sim.workload.messaging.batch_sender import BatchSender
 
 
 async def create(client, name="new", **fields):

@@ -10,16 +10,14 @@ import grpc
 import pytest
 from support.sim.teams import PASSWORD, with_teams
 
-from logcluster.messaging.transacting_coordinators import Coordinators
-from logcluster.messaging.transacting_tokens import Token, decode_token, id_prefix
-from logcluster.messaging.transacting_writes import Writes
 from logcluster.model import errors
 from logcluster.model.hashing import PARTITIONERS
 from logcluster.model.internal_topics import GROUP_TOPIC, TRANSACTION_TOPIC
 from logcluster.model.rights import PRODUCER_BYTE_RATE, Acl, AclOperation, QuotaKey, ResourceType
+from logcluster.protocols.grpc.messaging.transacting_coordinators import Coordinators
+from logcluster.protocols.grpc.messaging.transacting_tokens import Token, decode_token, id_prefix
+from logcluster.protocols.grpc.messaging.transacting_writes import Writes
 from logcluster.rpc.credentials import PasswordCredentials
-from logcluster.sim.workload.messaging.client import MessagingClient, Sender, Transactor
-from logcluster.sim.workload.messaging.subscription import Subscription
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import (
     TRANSACT_OUTCOME_COMMITTED as COMMITTED,
@@ -28,6 +26,8 @@ from logcluster.wire.gen.logcluster.v1.messaging_pb2 import (
     OutgoingRecord as Record,
 )
 from logcluster.wire.status import error_from_detail, error_from_rpc
+from logcluster_sim.workload.messaging.client import MessagingClient, Sender, Transactor
+from logcluster_sim.workload.messaging.subscription import Subscription
 
 STEPS = {
     "before writing": (Writes, "prepare"),

@@ -10,7 +10,7 @@ from support.sim.registries import Instance, record
 
 from logcluster.apps.schema_registry.store import Store
 from logcluster.client.client import Client
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 SUBJECTS = ("a", "b", "c")
 

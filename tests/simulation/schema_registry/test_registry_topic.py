@@ -13,7 +13,7 @@ from logcluster.client.fetching.topic_reader import TopicReader
 from logcluster.client.transactions.instance import Instance as TransactionalInstance
 from logcluster.model.errors import RequestTimedOut
 from logcluster.runtime.fan_out import together
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 TOPIC = "_schemas"
 

@@ -12,8 +12,8 @@ from logcluster.core.coordinators.groups.records import OffsetRecord, OffsetValu
 from logcluster.core.coordinators.schedules.records import ScheduledRecord, timeline_name
 from logcluster.model import errors
 from logcluster.model.ids import TopicIdPartition
-from logcluster.node.queues import Queues
-from logcluster.node.schedules import Schedules
+from logcluster.node.components.queues import Queues
+from logcluster.node.components.schedules import Schedules
 from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import ImportStateRequest
 from logcluster.wire.group_records import GroupRecordCodec
 from logcluster.wire.schedule_records import ScheduleRecordCodec

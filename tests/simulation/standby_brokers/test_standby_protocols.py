@@ -7,19 +7,19 @@ from support.sim.cloud_queues import CloudCluster
 from support.sim.mqtt_sessions import MqttCluster
 from support.sim.standby_topics import SOURCE, ask, demote, mirror, promote
 
-from logcluster.api.amqp.errors import amqp_error
-from logcluster.api.kafka.errors import POLICY_VIOLATION, produce_error_code
 from logcluster.apps.standby import ClusterSource
 from logcluster.apps.standby.source import SourcePartition, Wanted
 from logcluster.client.connections import call
-from logcluster.core.cloud.mns.errors import from_broker
-from logcluster.core.cloud.sqs.errors import sqs_error
 from logcluster.core.metadata.standby_topics import read_only_error
 from logcluster.core.mqtt import records
 from logcluster.core.mqtt.reasons import MqttError, Reason, mqtt_error
 from logcluster.model import errors
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.internal_topics import MQTT_RETAINED_TOPIC
+from logcluster.protocols.amqp.errors import amqp_error
+from logcluster.protocols.kafka.errors import POLICY_VIOLATION, produce_error_code
+from logcluster.protocols.sqs.core.aws.errors import sqs_error
+from logcluster.protocols.sqs.core.mns.errors import from_broker
 from logcluster.wire.cloud_queues import definition_to_proto
 from logcluster.wire.gen.logcluster.v1.backup_state_pb2 import ImportCloudQueueRequest, ImportStateRequest
 from logcluster.wire.mqtt_records import encode_record

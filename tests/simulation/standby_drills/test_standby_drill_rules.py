@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 import typer
 
-from logcluster.cli.sim.commands import _options
 from logcluster.record.control import ControlType, build_control_batch
 from logcluster.record.header import read_header
 from logcluster.record.restored import with_restored_producer_id
-from logcluster.sim.faults.kinds import FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.standby import verdicts
-from logcluster.sim.standby.book import Book
-from logcluster.sim.standby.logs import Batch
-from logcluster.sim.standby.story import LOSS, Story, split, swapped
+from logcluster_sim.cli.commands import _options
+from logcluster_sim.faults.kinds import FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.standby import verdicts
+from logcluster_sim.standby.book import Book
+from logcluster_sim.standby.logs import Batch
+from logcluster_sim.standby.story import LOSS, Story, split, swapped
 
 
 def _marker(outcome: ControlType, *, producer_id: int = 7, leader_epoch: int = 0, copies: int = 0) -> Batch:

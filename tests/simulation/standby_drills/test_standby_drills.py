@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.sim.run import RunOptions, RunResult, run_seed
-from logcluster.sim.standby.story import Story
+from logcluster_sim.run import RunOptions, RunResult, run_seed
+from logcluster_sim.standby.story import Story
 
 
 def _promotions(result: RunResult) -> list[tuple[object, object]]:

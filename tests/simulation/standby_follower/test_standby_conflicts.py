@@ -8,7 +8,7 @@ from support.sim.standby_pair import play, with_standby
 from logcluster.apps.standby import ClusterSource
 from logcluster.model.errors import NotReady, StandbyRefused
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue
-from logcluster.node.mqtt_sessions import MqttSessions
+from logcluster.protocols.mqtt.sessions.component import MqttSessions
 
 
 async def declare(side, exchange_type, queue=None):

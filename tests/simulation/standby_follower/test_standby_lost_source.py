@@ -8,7 +8,7 @@ from support.sim.standby_pair import Side, play
 
 from logcluster.apps.standby import ClusterSource
 from logcluster.model.errors import StandbyRefused
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 
 async def with_empty_twin(side, script):

@@ -6,7 +6,7 @@ from support.sim.standby_pair import play, with_standby
 
 from logcluster.core.metadata.named_queues import check_not_standby
 from logcluster.model.errors import StandbyRefused, TopicReadOnly
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 
 @pytest.mark.parametrize("cluster_id", ["east.stale", "east.promoting", "east.unsealed"])

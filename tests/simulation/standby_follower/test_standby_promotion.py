@@ -10,7 +10,7 @@ from support.sim.standby_pair import deny_handover, play
 from logcluster.apps.standby import copier, journal, promoting
 from logcluster.client.producer import Producer
 from logcluster.model import errors
-from logcluster.sim.standby.traps import Trap, Traps
+from logcluster_sim.standby.traps import Trap, Traps
 
 
 class Interrupted(Exception):

@@ -12,7 +12,7 @@ from logcluster.core.metadata.records import ClusterRecord
 from logcluster.core.tiering.names import cluster_folder
 from logcluster.runtime.event_log import Event
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.tiering.store import StoreClient
+from logcluster_sim.tiering.store import StoreClient
 
 NAME = "000000000009-0-0123456789abcdef.segment"
 PROMPTLY_MS = 3_000

@@ -5,8 +5,8 @@ from support.sim.tiered_cluster import play_tiered
 
 from logcluster.broker.tiering import reader, upload
 from logcluster.model.errors import RemoteDataDamaged, RemoteStorageUnavailable
-from logcluster.sim.tiering.store import StoreClient
 from logcluster.wire.status import error_from_detail
+from logcluster_sim.tiering.store import StoreClient
 
 BLOCK_COUNT = 20
 SETTINGS = {"data.segment_bytes_max": BLOCK_COUNT * 1_300}

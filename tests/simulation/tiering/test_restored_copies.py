@@ -12,7 +12,7 @@ from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.broker.tiering import upload, writer
 from logcluster.core.tiering import manifest
-from logcluster.sim import ablations
+from logcluster_sim import ablations
 
 
 @pytest.fixture(autouse=True)

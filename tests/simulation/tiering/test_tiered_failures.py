@@ -11,7 +11,7 @@ from logcluster.broker.replication.reads import find_by_timestamp, read_batches
 from logcluster.broker.tiering import problems
 from logcluster.model.errors import LogClusterError, RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.runtime.disk import InlineDisk
-from logcluster.sim.tiering import store
+from logcluster_sim.tiering import store
 
 
 def damage_warnings(node):

@@ -3,7 +3,7 @@
 import pytest
 from support.sim.tiered_cluster import play_tiered, values
 
-from logcluster.sim.disk import _FileNode
+from logcluster.testing.simulated_disk import _FileNode
 
 
 def remembered(replica):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from sizes import sized
 
-from logcluster.sim.run import RunOptions, run_seed
+from logcluster_sim.run import RunOptions, run_seed
 
 DURATION_MS = 2_500
 

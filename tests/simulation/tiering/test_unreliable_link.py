@@ -5,7 +5,7 @@ from support.sim.tiered_cluster import play_tiered, values
 
 from logcluster.broker.tiering import upload
 from logcluster.model.errors import RemoteStorageUnavailable
-from logcluster.sim.tiering.store import StoreClient
+from logcluster_sim.tiering.store import StoreClient
 
 
 def test_uploads_shrink_until_they_fit_between_the_failures_of_the_link(monkeypatch):

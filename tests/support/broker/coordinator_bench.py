@@ -29,9 +29,6 @@ from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.record.batch import decode_records, iterate_headers, stamp
 from logcluster.record.builder import build_batch
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.clock import SimulatedClock
-from logcluster.sim.disk import SimulatedDisk
-from logcluster.sim.event_loop import SimulatedEventLoop
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.kv_store import MemoryKeyValueStore
 from logcluster.storage.log import PartitionLog
@@ -39,6 +36,9 @@ from logcluster.storage.log_config import LogConfig
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.shard_store import ShardStore
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
+from logcluster_sim.clock import SimulatedClock
+from logcluster_sim.event_loop import SimulatedEventLoop
 from support.broker.partitions import FakeStream
 
 TOPIC = "__notes"

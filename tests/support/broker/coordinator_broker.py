@@ -19,9 +19,9 @@ from logcluster.model.errors import (
 )
 from logcluster.model.hashing import partition_of
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
-from logcluster.sim.clock import SimulatedClock
 from logcluster.storage.kv_store import MemoryKeyValueStore
 from logcluster.storage.shard_store import ShardStore
+from logcluster_sim.clock import SimulatedClock
 from support.broker.coordinator_bench import (
     TOPIC,
     TOPIC_ID,

@@ -21,8 +21,8 @@ from logcluster.model.ids import TopicIdPartition
 from logcluster.model.moves import PartitionMove
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.log_manager import LogManager
+from logcluster.testing.simulated_disk import SimulatedDisk
 from tests.support.broker.partitions import TOPIC_ID, replicated
 
 KEY = TopicIdPartition(TOPIC_ID, 0)

@@ -19,12 +19,12 @@ from logcluster.model.errors import LogClusterError
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.record.builder import build_batch
 from logcluster.runtime.disk import InlineDisk
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 NOW_MS = 1_790_000_000_000
 

@@ -41,8 +41,8 @@ from logcluster.record.batch import decode_records, iterate_headers
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
 from logcluster.runtime.loop_budget import LoopBudget
-from logcluster.sim.clock import SimulatedClock
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
+from logcluster_sim.clock import SimulatedClock
 from support.broker.coordinator_bench import TOPIC_ID, GatedDisk, Roles, make_partition
 
 TOPIC = "jobs"

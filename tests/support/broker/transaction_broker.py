@@ -8,8 +8,6 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
-from logcluster.api.data.service import DataServicer
-from logcluster.api.transaction_participant_service import TransactionParticipantServicer
 from logcluster.broker.replication.following import Following
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
@@ -33,15 +31,17 @@ from logcluster.model.caller import NOBODY
 from logcluster.model.errors import LogClusterError, UnknownTopicId
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.transactions import Outcome, TransactionIdentity
+from logcluster.node.services.transaction_participant_service import TransactionParticipantServicer
+from logcluster.protocols.grpc.data.service import DataServicer
 from logcluster.record.builder import build_batch
 from logcluster.runtime.disk import InlineDisk
 from logcluster.runtime.loop_budget import LoopBudget
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
 from logcluster.wire.gen.logcluster.internal.v1 import transactions_pb2 as internal_pb
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb, transactions_pb2 as transactions_pb
 from support.broker.partitions import FakeStream

@@ -15,10 +15,10 @@ from logcluster.model import errors
 from logcluster.record.batch import DecodedRecord, decode_records, stamp
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
-from logcluster.sim.clock import SimulatedClock
-from logcluster.sim.event_loop import SimulatedEventLoop
 from logcluster.wire.gen.logcluster.v1 import queues_pb2 as pb
 from logcluster.wire.status import error_detail
+from logcluster_sim.clock import SimulatedClock
+from logcluster_sim.event_loop import SimulatedEventLoop
 from support.client.fake_cluster import FakeCluster, ModelPartition, lost
 
 ACCEPT, RELEASE = pb.SETTLEMENT_KIND_ACCEPT, pb.SETTLEMENT_KIND_RELEASE

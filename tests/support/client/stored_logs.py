@@ -10,7 +10,7 @@ from logcluster import ConsumerRecord, FetchedBatches, LogClusterError, OffsetOu
 from logcluster.record.compression import Compression, compress
 from logcluster.record.control import ControlType, build_control_batch
 from logcluster.record.header import TRANSACTIONAL_FLAG, BatchHeader, read_header, seal
-from logcluster.record.reference import ReferenceRecord, encode_record
+from logcluster_sim.reference_batches import ReferenceRecord, encode_record
 
 
 class SteppingClock:

@@ -8,7 +8,7 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any, cast
 
-from logcluster.sim.event_loop import SimulatedEventLoop
+from logcluster_sim.event_loop import SimulatedEventLoop
 
 
 def in_virtual_time[Case: Callable[..., Coroutine[Any, Any, None]]](test: Case) -> Case:

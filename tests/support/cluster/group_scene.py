@@ -7,9 +7,9 @@ from typing import Any
 
 from logcluster.client.client import Client
 from logcluster.client.group.consumer import GroupConsumer
-from logcluster.sim.process import Process
-from logcluster.sim.world import World, WorldOptions
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
+from logcluster_sim.process import Process
+from logcluster_sim.world import World, WorldOptions
 
 SETTINGS = {
     "groups.partitions": 2,

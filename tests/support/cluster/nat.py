@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
-from logcluster.devcluster.cluster import NodeProcesses
-from logcluster.devcluster.layout import NodePorts, Settings, free_ports, plan_nodes
+from logcluster.testing.devcluster.cluster import NodeProcesses
+from logcluster.testing.devcluster.layout import NodePorts, Settings, free_ports, plan_nodes
 
 HOST = "127.0.0.1"
 EXTERNAL_HOST = "localhost"

@@ -2,8 +2,8 @@
 
 import random
 
-from logcluster.devcluster.layout import FREE_PORT_FIRST, FREE_PORT_LAST, PORT_STEP, port_is_free
-from logcluster.devcluster.port_claims import claim_port
+from logcluster.testing.devcluster.layout import FREE_PORT_FIRST, FREE_PORT_LAST, PORT_STEP, port_is_free
+from logcluster.testing.devcluster.port_claims import claim_port
 
 HOST = "127.0.0.1"
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from chaos.foreign.clients import BROKER, Unavailable
-from logcluster.devcluster.layout import free_ports
+from logcluster.testing.devcluster.layout import free_ports
 
 START_TIMEOUT_S = 240
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"

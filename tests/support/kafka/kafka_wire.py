@@ -8,15 +8,15 @@ from struct import Struct
 from types import TracebackType
 from typing import Any, Self
 
-from logcluster.api.connections.listener import NodeServices
-from logcluster.api.kafka.api_versions import API_VERSIONS
-from logcluster.api.kafka.codec.frames import FrameError
-from logcluster.api.kafka.connection import KafkaConnection
-from logcluster.api.kafka.listener import KafkaListener
-from logcluster.api.kafka.requests import Answer, Api, Request, Served
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.pools import Pools
 from logcluster.broker.requests.quotas import Quotas
+from logcluster.protocols.connections.listener import NodeServices
+from logcluster.protocols.kafka.api_versions import API_VERSIONS
+from logcluster.protocols.kafka.codec.frames import FrameError
+from logcluster.protocols.kafka.connection import KafkaConnection
+from logcluster.protocols.kafka.listener import KafkaListener
+from logcluster.protocols.kafka.requests import Answer, Api, Request, Served
 from logcluster.rpc.lane.rounds import Rounds
 from logcluster.runtime.clock import SystemClock
 

@@ -10,9 +10,9 @@ from kafka.protocol.producer import ProduceRequest
 
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
-from logcluster.sim.event_loop import SimulationError
-from logcluster.sim.workload.kafka.connection import KafkaConnection
-from logcluster.sim.world import World
+from logcluster_sim.event_loop import SimulationError
+from logcluster_sim.workload.kafka.connection import KafkaConnection
+from logcluster_sim.world import World
 
 
 def batch_of(*values: bytes, timestamp_ms: int, **producer: Any) -> bytes:

@@ -9,15 +9,15 @@ from unittest import mock
 from logcluster.model.epochs import LeaderEpochHistory
 from logcluster.model.internal_topics import is_internal
 from logcluster.record.control import ControlType, read_marker
-from logcluster.sim.event_loop import CURRENT_PROCESS
-from logcluster.sim.invariants.view import hosted_partitions
-from logcluster.sim.log_capture import captured
-from logcluster.sim.world import World, WorldOptions
 from logcluster.storage.fillers import is_filler
 from logcluster.storage.kv_store import MemoryKeyValueStore
 from logcluster.storage.log_flush import PendingFlush
 from logcluster.storage.segment import segment_stem
 from logcluster.testing import pending
+from logcluster_sim.event_loop import CURRENT_PROCESS
+from logcluster_sim.invariants.view import hosted_partitions
+from logcluster_sim.log_capture import captured
+from logcluster_sim.world import World, WorldOptions
 from support.leaks import traffic
 from support.leaks.census import assert_flat, growth, module_state, take_census
 
@@ -50,7 +50,7 @@ SETTINGS = {
     "quorum.trailing_entries": 0,
 }
 LIMITS = {
-    "api.encoded_partitions.KEPT_MAX": 1,
+    "protocols.encoded_partitions.KEPT_MAX": 1,
     "broker.catalog.client.RELEASED_OWNERS_MAX": 1,
     "broker.catalog.feed.HISTORY_RECORDS_MAX": 10,
     "broker.controller.sessions.TAIL_ENTRIES_MAX": 10,
@@ -58,7 +58,7 @@ LIMITS = {
     "broker.requests.access.MQTT_DECISION_BYTES_MAX": 1,
     "core.compaction.plan._TIME_STEPS": 1,
     "core.metadata.image.DELETED_TOPIC_IDS_REMEMBERED_MAX": DELETIONS_REMEMBERED,
-    "core.mqtt.cursors.VALID_KEYS_MAX": 1,
+    "protocols.mqtt.core.cursors.VALID_KEYS_MAX": 1,
     "core.queues.counts.QUEUES_MAX": 1,
     "core.replication.append_times.PERIODS_MAX": 4,
     "core.replication.append_times._PERIODS_AFTER_MERGE": 3,
@@ -77,7 +77,7 @@ def low_limits():
 
 
 def _is_simulator(module):
-    return module.startswith(("logcluster.sim.", "support.leaks."))
+    return module.startswith(("logcluster_sim.", "logcluster.testing.", "support.leaks."))
 
 
 def _is_foreign(kind):

@@ -12,20 +12,20 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any
 
-from logcluster.api.amqp import methods
-from logcluster.api.amqp.methods import Basic, Channel, Confirm, Connection, Exchange, Queue
 from logcluster.core.amqp.frames import METHOD, PROTOCOL_HEADER, FrameReader, content_frames
 from logcluster.core.mqtt.codec import packets as p
-from logcluster.core.mqtt.codec.decoding import decode
-from logcluster.core.mqtt.codec.encoding import encode
 from logcluster.core.mqtt.codec.fields import locate
 from logcluster.core.mqtt.requests import Subscription
+from logcluster.protocols.amqp import methods
+from logcluster.protocols.amqp.methods import Basic, Channel, Confirm, Connection, Exchange, Queue
+from logcluster.protocols.mqtt.core.decoding import decode
+from logcluster.protocols.mqtt.core.encoding import encode
 from logcluster.rpc.lane.network import LaneProtocol
-from logcluster.sim.workload.kafka.cluster import Cluster
-from logcluster.sim.workload.kafka.fetcher import Fetcher
-from logcluster.sim.workload.kafka.member import Member
-from logcluster.sim.workload.kafka.transactions import TransactionalProducer
-from logcluster.sim.workload.sqs.connection import Connection as SqsConnection
+from logcluster_sim.workload.kafka.cluster import Cluster
+from logcluster_sim.workload.kafka.fetcher import Fetcher
+from logcluster_sim.workload.kafka.member import Member
+from logcluster_sim.workload.kafka.transactions import TransactionalProducer
+from logcluster_sim.workload.sqs.connection import Connection as SqsConnection
 
 TOPIC = "orders"
 """Exists throughout, with one partition."""

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from logcluster.sim import ablations
-from logcluster.sim.ablations.known_seeds import KNOWN_SEEDS
-from logcluster.sim.run import RunOptions, run_seed
+from logcluster_sim import ablations
+from logcluster_sim.ablations.known_seeds import KNOWN_SEEDS
+from logcluster_sim.run import RunOptions, run_seed
 
 SEEDS_MAX = 40
 """A change of the product changes what a seed does, so the search continues after the seed that is known to work."""

@@ -32,13 +32,13 @@ from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.record.batch import stamp, validate_batch
 from logcluster.record.builder import build_batch
 from logcluster.runtime.clock import SystemClock
-from logcluster.sim import ablations
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
+from logcluster_sim import ablations
 
 TOPIC_ID = TopicId(b"t" * 16)
 CLUSTER_ID = "cluster"

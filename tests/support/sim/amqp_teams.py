@@ -7,7 +7,7 @@ from pamqp.header import ContentHeader, ProtocolHeader
 from logcluster.broker.relay.carriers import LaneCarrier
 from logcluster.model.errors import Disconnected
 from logcluster.rpc.cluster_secret import make_secret_file
-from logcluster.sim.lasting.amqp import _Connection, _take
+from logcluster_sim.lasting.amqp import _Connection, _take
 from support.sim.teams import PASSWORD, SETTINGS, Teams
 
 FRAME_BYTES = 100_000

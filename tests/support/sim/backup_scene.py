@@ -15,11 +15,11 @@ from contextlib import suppress
 from itertools import count
 
 from logcluster.model.errors import LogClusterError
-from logcluster.sim.standby.book import is_rejected
-from logcluster.sim.standby.pipelines import bill, ship, write_kafka_pair
-from logcluster.sim.standby.store import MemoryStore  # noqa: F401 (tests import it from here)
-from logcluster.sim.workload.kafka.cluster import Cluster
-from logcluster.sim.workload.kafka.transactions import TransactionalProducer
+from logcluster_sim.standby.book import is_rejected
+from logcluster_sim.standby.pipelines import bill, ship, write_kafka_pair
+from logcluster_sim.standby.store import MemoryStore  # noqa: F401 (tests import it from here)
+from logcluster_sim.workload.kafka.cluster import Cluster
+from logcluster_sim.workload.kafka.transactions import TransactionalProducer
 
 TOPICS = {"orders": 2, "billed": 2, "shipped": 1, "copies": 1, "jobs": 2, "done": 1, "later": 2, "pairs": 3}
 

@@ -6,9 +6,9 @@ from logcluster.model.errors import LogClusterError
 from logcluster.record.batch import decode_records
 from logcluster.record.header import iterate_headers
 from logcluster.runtime.disk import InlineDisk
-from logcluster.sim.world import World, WorldOptions
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.status import error_from_detail
+from logcluster_sim.world import World, WorldOptions
 
 EAGER = {"broker.compaction_check_interval_ms": 500, "broker.retention_check_interval_ms": 500}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.cloud.messages import NewMessage
 from logcluster.model.internal_topics import CATALOG_TOPIC
-from logcluster.node.cloud_queues import CloudMessaging, CloudQueues
+from logcluster.protocols.sqs.queues.component import CloudMessaging, CloudQueues
 from support.sim.relays import Relays
 
 CALLER = Caller(ANONYMOUS, "sqs", "127.0.0.1", "")

@@ -13,10 +13,10 @@ from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import LogClusterError
 from logcluster.model.routing.entries import NamedQueue, QueueCounts
 from logcluster.model.routing.messages import Delivered
-from logcluster.node.catalog import CatalogComponent
-from logcluster.node.queues import Queues
-from logcluster.node.relay import RelayComponent
-from logcluster.sim.world import World, WorldOptions
+from logcluster.node.components.catalog import CatalogComponent
+from logcluster.node.components.queues import Queues
+from logcluster.node.components.relay import RelayComponent
+from logcluster_sim.world import World, WorldOptions
 
 GRACE_MS = 8_000
 """For how long a failure postpones the deletion of an unused queue."""

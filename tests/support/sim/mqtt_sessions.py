@@ -12,7 +12,7 @@ from logcluster.model.caller import Caller
 from logcluster.model.hashing import partition_of
 from logcluster.model.internal_topics import MQTT_SESSIONS_TOPIC
 from logcluster.model.rights import Acl, AclOperation, ResourceType
-from logcluster.node.mqtt_sessions import MqttSessions
+from logcluster.protocols.mqtt.sessions.component import MqttSessions
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.rpc.credentials import PasswordCredentials

@@ -8,8 +8,8 @@ import pytest
 from logcluster.core.metadata.records import UserRecord
 from logcluster.core.rights import scram
 from logcluster.model.rights import User
-from logcluster.node.kafka import Kafka
-from logcluster.sim.world import World, WorldOptions
+from logcluster.protocols.kafka.component import Kafka
+from logcluster_sim.world import World, WorldOptions
 from support.sim.port_clients import CLIENTS, PASSWORD, SERVED
 
 PORTS = ("kafka", "amqp", "mqtt", "sqs", "lane")

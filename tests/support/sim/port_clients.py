@@ -12,11 +12,11 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from grpc import StatusCode
 
-from logcluster.api.amqp import methods
-from logcluster.api.amqp.methods import Basic, Channel, Connection, Queue
 from logcluster.core.amqp.frames import PROTOCOL_HEADER, content_frames
 from logcluster.core.mqtt.codec import packets
-from logcluster.core.mqtt.codec.encoding import encode
+from logcluster.protocols.amqp import methods
+from logcluster.protocols.amqp.methods import Basic, Channel, Connection, Queue
+from logcluster.protocols.mqtt.core.encoding import encode
 from logcluster.rpc.lane import frames
 from logcluster.rpc.lane.frames import encode_preface
 from logcluster.wire.gen.logcluster.v1.authentication_pb2 import AuthenticateRequest

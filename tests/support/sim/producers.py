@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import AsyncExitStack
 
 from logcluster.rpc.credentials import PasswordCredentials
-from logcluster.sim.workload.messaging.client import MessagingClient
 from logcluster.wire.gen.logcluster.v1 import messaging_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.messaging_pb2 import OutgoingRecord as Record
+from logcluster_sim.workload.messaging.client import MessagingClient
 from support.sim.teams import PASSWORD, with_teams
 
 

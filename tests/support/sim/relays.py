@@ -7,9 +7,9 @@ import asyncio
 from logcluster.broker.relay.ports import ConsumerOptions
 from logcluster.core.amqp.messages import Publication
 from logcluster.model.routing.entries import NamedQueue, Owner
-from logcluster.node.catalog import CatalogComponent
-from logcluster.node.relay import RelayComponent
-from logcluster.sim.world import World, WorldOptions
+from logcluster.node.components.catalog import CatalogComponent
+from logcluster.node.components.relay import RelayComponent
+from logcluster_sim.world import World, WorldOptions
 
 
 def message(body, key="key"):

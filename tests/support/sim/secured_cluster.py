@@ -9,7 +9,7 @@ from judged_broker import JudgedBroker
 from logcluster.client.client import Client
 from logcluster.core.metadata.records import AclRecord, UserRecord
 from logcluster.model.rights import Acl, AclOperation, PatternType, Permission, ResourceType, User
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 ROOT = UserRecord(user=User(name="root", is_super=True))
 

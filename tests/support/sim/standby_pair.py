@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager, suppress
 
 from logcluster.apps.standby import ClusterSource, FollowOptions, follow, promote, read_status
 from logcluster.model.errors import ClusterAuthorizationFailed, LogClusterError
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 from support.sim.backups import log_of
 
 

@@ -13,11 +13,11 @@ from logcluster.model.limits import MIB
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
 from logcluster.rpc.credentials import PasswordCredentials
-from logcluster.sim.workload.messaging.client import MessagingClient
-from logcluster.sim.workload.messaging.subscription import Subscription, records_of
 from logcluster.wire.gen.logcluster.v1 import data_pb2, messaging_pb2 as pb
 from logcluster.wire.gen.logcluster.v1.data_pb2_grpc import DataServiceStub
 from logcluster.wire.status import error_from_rpc
+from logcluster_sim.workload.messaging.client import MessagingClient
+from logcluster_sim.workload.messaging.subscription import Subscription, records_of
 from support.sim.teams import PASSWORD, with_teams
 
 

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from logcluster.client.client import Client
 from logcluster.model.caller import Caller
 from logcluster.model.rights import Acl, AclOperation, Permission, ResourceType
-from logcluster.node.cloud_queues import CloudMessaging
+from logcluster.protocols.sqs.queues.component import CloudMessaging
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.cluster_secret import make_secret_file
 from logcluster.rpc.credentials import PasswordCredentials

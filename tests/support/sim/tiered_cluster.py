@@ -6,10 +6,10 @@ from contextlib import AsyncExitStack
 
 from logcluster.client.connections import call
 from logcluster.model.errors import LogClusterError
-from logcluster.sim.tiering.store import Bucket, Outage, StoreClient
-from logcluster.sim.world import World, WorldOptions
 from logcluster.wire.gen.logcluster.v1 import data_pb2
 from logcluster.wire.status import error_from_detail
+from logcluster_sim.tiering.store import Bucket, Outage, StoreClient
+from logcluster_sim.world import World, WorldOptions
 
 SETTINGS = {
     "tiering.url": "file:///store",

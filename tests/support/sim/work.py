@@ -9,13 +9,13 @@ import pytest
 
 from logcluster.model.caller import ANONYMOUS, Caller
 from logcluster.model.transactions import TransactionIdentity
-from logcluster.node.leases import LeasesComponent
-from logcluster.node.queues import Queues
-from logcluster.sim.workload.messaging.client import MessagingClient
+from logcluster.node.components.leases import LeasesComponent
+from logcluster.node.components.queues import Queues
 from logcluster.wire.gen.logcluster.v1 import leases_pb2, messaging_pb2 as pb, transactions_pb2
 from logcluster.wire.gen.logcluster.v1.transactions_pb2_grpc import TransactionServiceStub
 from logcluster.wire.status import error_from_rpc
 from logcluster.wire.transaction_identity import OUTCOME_TO_MESSAGE, transaction_to_message
+from logcluster_sim.workload.messaging.client import MessagingClient
 from tests.support.sim.relays import Relays
 
 

@@ -10,12 +10,12 @@ import pytest
 from scramp import ScramClient
 from support.authentication.authentication_world import HERE, World, user
 
-from logcluster.api.kafka.admin.scram_users import verifier_of
 from logcluster.cli.passwords import first_line
 from logcluster.core.metadata.records import UserRecord
 from logcluster.core.rights import scram
 from logcluster.model import errors
 from logcluster.model.rights import User
+from logcluster.protocols.kafka.admin.scram_users import verifier_of
 from logcluster.rpc.credentials import PasswordCredentials
 from logcluster.wire.records import record_from_pb, record_to_pb
 from logcluster.wire.rights_messages import verifiers_from_pb, verifiers_to_pb

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from support.authentication.authentication_world import AWAY_TLS, SetClock, World
 from support.authentication.token_issuer import AUDIENCE, Issuer, public
 
+from logcluster.apps.overview.cluster_checks import Status
 from logcluster.broker.authentication import issuer_keys
 from logcluster.broker.authentication.identity import Identity
 from logcluster.broker.authentication.issuer_keys import ASK_INTERVAL_MS, read_keys
@@ -24,7 +25,6 @@ from logcluster.config import load
 from logcluster.config.node import NodeConfig
 from logcluster.config.sections import SecuritySection
 from logcluster.model import errors
-from logcluster.overview.cluster_checks import Status
 from logcluster.runtime.disk import InlineDisk
 
 NOW_S = 1_800_000_000

@@ -7,16 +7,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from logcluster.api import admin_changes
-from logcluster.api.admin_service import AdminServicer
-from logcluster.api.operations import OPERATIONS
-from logcluster.api.rights_service import RightsServicer
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin import AdminRequests, catalog, cluster
 from logcluster.broker.requests.admin.operation import ADMIN_SERVICE, RIGHTS_SERVICE, AdminOperation, on_cluster
 from logcluster.core.controller.requests import RebalanceLeaders
 from logcluster.model.caller import NOBODY
 from logcluster.model.errors import ClusterAuthorizationFailed
+from logcluster.node.services.operations import OPERATIONS
+from logcluster.protocols.grpc import admin_changes
+from logcluster.protocols.grpc.admin_service import AdminServicer
+from logcluster.protocols.grpc.rights_service import RightsServicer
 from logcluster.wire.gen.logcluster.v1 import admin_pb2
 
 DRAIN_FIELDS = {field.name: getattr(cluster.DRAIN_BROKER, field.name) for field in fields(AdminOperation)}

@@ -29,7 +29,7 @@ from logcluster.model.errors import (
 from logcluster.record.builder import build_batch
 from logcluster.runtime.disk import InlineDisk
 from logcluster.runtime.turn_end import TurnEnd
-from logcluster.sim.disk import SimulatedFile
+from logcluster.testing.simulated_disk import SimulatedFile
 
 ASYNC = {"flush.mode": "async"}
 Outcome = int | type[LogClusterError]

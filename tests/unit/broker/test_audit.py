@@ -10,8 +10,6 @@ from typing import Any
 import pytest
 from support.broker.admin_node import MADE, REFUSED, Node
 
-from logcluster.api.queue_service import QueueServicer
-from logcluster.api.transaction_service import TransactionServicer
 from logcluster.broker.controller.quorum_changes import ChangeVoter, VoterChange
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.admin.forwarding import CALLER_KEY
@@ -64,6 +62,8 @@ from logcluster.model.rights import (
     ScramVerifier,
     User,
 )
+from logcluster.protocols.grpc.queue_service import QueueServicer
+from logcluster.protocols.grpc.transaction_service import TransactionServicer
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import queues_pb2, transactions_pb2
 

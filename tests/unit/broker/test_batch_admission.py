@@ -12,12 +12,6 @@ from unittest import mock
 import pytest
 from support.broker.transaction_broker import TOPIC_ID, Broker
 
-from logcluster.api.kafka.codec.messages import MessageApi
-from logcluster.api.kafka.codec.produce import PRODUCE
-from logcluster.api.kafka.errors import produce_error_code
-from logcluster.api.kafka.produce import ProduceRequests
-from logcluster.api.kafka.requests import Request
-from logcluster.api.kafka.sequence_gaps import SequenceGaps
 from logcluster.broker.queues.supervision.length_guard import LengthGuard, Measured
 from logcluster.broker.requests.access import Access
 from logcluster.broker.requests.batch_times import TimestampChecks
@@ -31,6 +25,12 @@ from logcluster.core.rights.pools import Pool
 from logcluster.model import errors
 from logcluster.model.caller import NOBODY
 from logcluster.model.disk_space_level import DiskSpaceLevel
+from logcluster.protocols.kafka.codec.messages import MessageApi
+from logcluster.protocols.kafka.codec.produce import PRODUCE
+from logcluster.protocols.kafka.errors import produce_error_code
+from logcluster.protocols.kafka.produce import ProduceRequests
+from logcluster.protocols.kafka.requests import Request
+from logcluster.protocols.kafka.sequence_gaps import SequenceGaps
 from logcluster.record.builder import build_batch
 from logcluster.runtime.disk import InlineDisk
 

@@ -21,10 +21,10 @@ from logcluster.record.batch import decode_records, iterate_headers, read_header
 from logcluster.record.builder import build_batch
 from logcluster.record.steps import KeyWatch, check_at_once
 from logcluster.runtime.disk import InlineDisk
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_manager import LogManager
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 CONFIG = LogConfig(segment_bytes=4_000)
 INTERNAL_BYTES_MIN = 30_000

@@ -19,7 +19,7 @@ from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import LogClusterError, NotController
 from logcluster.runtime.disk import Result
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.disk import SimulatedDisk
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 
 class HeldDisk:

@@ -6,7 +6,6 @@ import tracemalloc
 
 import pytest
 
-from logcluster.api.kafka.errors import error_fields
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import REFUSED, AuditRecord, Refusals, log_change
 from logcluster.core.metadata.rights_image import RightsImage
@@ -14,6 +13,7 @@ from logcluster.model.caller import NOBODY
 from logcluster.model.errors import TopicAuthorizationFailed, UnknownTopicOrPartition
 from logcluster.model.hashing import murmur2, partition_of
 from logcluster.model.rights import User
+from logcluster.protocols.kafka.errors import error_fields
 from logcluster.runtime.clock import SystemClock
 
 LONG = "x" * 40_000

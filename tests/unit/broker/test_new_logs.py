@@ -8,8 +8,8 @@ from typing import Any
 
 from logcluster.broker.replication.new_logs import GROUP_MAX, THREADS_MAX, NewLogs
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.disk_space import DiskSpace
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 
 class Disk:

@@ -39,9 +39,9 @@ from logcluster.model.errors import (
     UnknownLeaderEpoch,
 )
 from logcluster.record.batch import iterate_headers
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage import log_truncation
 from logcluster.storage.log_truncation import Truncation, TruncationGroup
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 
 class FakeSubscription:

@@ -14,13 +14,13 @@ from logcluster.model.ids import Endpoint
 from logcluster.rpc.lane.channel import LaneChannel
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.clock import SimulatedClock
-from logcluster.sim.loopback import Link, LoopbackNetwork
 from logcluster.wire.gen.logcluster.internal.v1 import mqtt_pb2_grpc
 from logcluster.wire.gen.logcluster.internal.v1.mqtt_pb2 import (
     AttachMqttListenerRequest as Request,
     AttachMqttListenerResponse as Response,
 )
+from logcluster_sim.clock import SimulatedClock
+from logcluster_sim.loopback import Link, LoopbackNetwork
 
 ADDRESS = Endpoint("127.0.0.1", 7071)
 

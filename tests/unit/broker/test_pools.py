@@ -6,9 +6,9 @@ from unittest.mock import Mock
 import pytest
 
 from logcluster.broker.requests.batch_checks import BatchChecks
-from logcluster.core.mqtt.readers import Reader, allowance
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import LimitExceeded, Overloaded
+from logcluster.protocols.mqtt.core.readers import Reader, allowance
 
 
 def fill(pool, user):

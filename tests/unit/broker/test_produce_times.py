@@ -7,7 +7,7 @@ from support.broker.produce_broker import NOW_MS, Broker, batch
 
 from logcluster.model.errors import InvalidTimestamp
 from logcluster.record.batch import decode_records, read_header
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, encode_batch
 
 HOUR_MS = 3_600_000
 LIMITED = {"message.timestamp.after.max.ms": str(HOUR_MS)}

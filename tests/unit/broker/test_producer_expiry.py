@@ -17,12 +17,12 @@ from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.record.batch import stamp, validate_batch
 from logcluster.record.builder import build_batch
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 TOPIC_ID = TopicId(b"t" * 16)
 YEAR_MS = 365 * 24 * 3_600_000

@@ -15,8 +15,8 @@ from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.log_config import LogConfig
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 PRODUCER_ID = 7
 

@@ -19,9 +19,9 @@ from logcluster.record.batch import read_header
 from logcluster.record.builder import build_batch
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.clock import SimulatedClock
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import read_response
+from logcluster_sim.clock import SimulatedClock
 
 HANDLE = 5
 

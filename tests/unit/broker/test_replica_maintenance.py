@@ -16,8 +16,8 @@ from logcluster.broker.replication.maintenance import (
     MaintenanceSettings,
     ReplicaMaintenance,
 )
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.disk_space import DiskSpace
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 
 class Clock:

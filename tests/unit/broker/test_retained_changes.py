@@ -3,8 +3,8 @@
 from collections import Counter
 from unittest.mock import AsyncMock, Mock
 
-from logcluster.broker.mqtt.retained import RetainedShard
 from logcluster.core.mqtt.records import RETAINED, RetainedRecord
+from logcluster.protocols.mqtt.sessions.retained import RetainedShard
 from logcluster.wire.gen.logcluster.internal.v1.mqtt_pb2 import FindRetainedRequest, RetainedQuery
 from logcluster.wire.mqtt_records import encode_record
 

@@ -236,7 +236,7 @@ def test_a_node_without_metadata_says_so() -> None:
 async def test_users_are_described_without_what_verifies_them() -> None:
     from types import SimpleNamespace
 
-    from logcluster.api.rights_service import RightsServicer
+    from logcluster.protocols.grpc.rights_service import RightsServicer
 
     nothing: Any = None
     service = RightsServicer(nothing, asked(), lambda: 0)

@@ -30,8 +30,8 @@ from logcluster.record.batch import validate_batch
 from logcluster.record.builder import build_batch
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.log_manager import LogManager
+from logcluster.testing.simulated_disk import SimulatedDisk
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2 as pb
 from logcluster.wire.replica_messages import read_response
 

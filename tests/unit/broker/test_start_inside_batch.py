@@ -23,12 +23,12 @@ from logcluster.model.errors import CorruptMessage, OffsetOutOfRange
 from logcluster.model.ids import TopicPartition
 from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 BATCH = stamp(
     build_batch([(5 + n, None, b"%d" % n, []) for n in range(40)], producer_id=9, producer_epoch=0, base_sequence=0),

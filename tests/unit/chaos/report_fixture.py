@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from chaos.interfaces import RunFiles
-from logcluster.check.history import Event, write_history
+from logcluster_sim.check.history import Event, write_history
 
 MS = 1_000_000
 SECOND = 1_000_000_000

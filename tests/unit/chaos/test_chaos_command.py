@@ -24,8 +24,8 @@ from chaos.scenario import Scenario, load, written
 from chaos.sets import SETS, scenarios_named
 from chaos.targets.base import capabilities
 from chaos.workloads import WORKLOADS
-from logcluster.check.checker import rules
 from logcluster.model.errors import RequestTimedOut
+from logcluster_sim.check.checker import rules
 
 
 class Unready:

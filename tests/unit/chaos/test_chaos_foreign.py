@@ -15,7 +15,7 @@ from chaos.foreign.conversation import ForeignClient, ForeignError
 from chaos.workloads.foreign_append import ForeignAppendOptions, ForeignAppendWorker
 from chaos.workloads.foreign_group import ForeignGroupOptions, ForeignGroupWorker
 from chaos.workloads.recording import HistoryWriter
-from logcluster.check.history import Event, read_history
+from logcluster_sim.check.history import Event, read_history
 
 PROGRAM = """
 import json, sys

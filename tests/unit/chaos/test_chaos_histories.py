@@ -12,9 +12,9 @@ import pytest
 
 from chaos.histories import check_history, events_of, incidents, merge, missing_rights, promised_ends
 from chaos.workloads.recording import HistoryWriter
-from logcluster.check.exemptions import without_topics
-from logcluster.check.history import Event, HistoryFormatError, read_history
-from logcluster.workloads.voice import Voice
+from logcluster_sim.check.exemptions import without_topics
+from logcluster_sim.check.history import Event, HistoryFormatError, read_history
+from logcluster_sim.recording.voice import Voice
 
 
 def send(t_ns: int, index: int, kind: str, value: str, offset: int | None = None, **more: Any) -> dict[str, Any]:

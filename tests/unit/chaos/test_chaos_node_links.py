@@ -20,8 +20,8 @@ from chaos.interfaces import CLIENTS
 from chaos.node_gate import Gate
 from chaos.node_links import LinkRule, Links, address_of, peer_at
 from chaos.node_transport import LinkNetwork
-from logcluster.api.connections.socket import ClientSocket
 from logcluster.model.ids import Endpoint
+from logcluster.protocols.connections.socket import ClientSocket
 from logcluster.rpc.lane.network import LaneProtocol
 
 CUT = LinkRule(is_cut=True)

@@ -11,10 +11,10 @@ from chaos.node_faults import FaultsAtStart
 from chaos.node_process import ChaosProcesses
 from logcluster.config import load
 from logcluster.config.node import NodeConfig
-from logcluster.devcluster.layout import free_ports, plan_nodes, write_configs
-from logcluster.devcluster.probe import Readiness
-from logcluster.devcluster.processes import ProcessState
 from logcluster.runtime.entropy import SystemEntropy
+from logcluster.testing.devcluster.layout import free_ports, plan_nodes, write_configs
+from logcluster.testing.devcluster.probe import Readiness
+from logcluster.testing.devcluster.processes import ProcessState
 
 
 class Elsewhere(ChaosProcesses):

@@ -15,8 +15,8 @@ from chaos.roles import ClusterState
 from chaos.runner import Run
 from chaos.scenario import AddBroker, Clients, Command, Decommission, Fault, Scenario, ScenarioError, Topic, load, parse
 from chaos.workloads.recording import HistoryWriter
-from logcluster.check.history import write_history
-from logcluster.workloads.voice import Voice
+from logcluster_sim.check.history import write_history
+from logcluster_sim.recording.voice import Voice
 
 
 class Restore:

@@ -11,7 +11,7 @@ from chaos.report.analysis import Figures, analyse, make_scale
 from chaos.report.cluster import Fault, PartitionStates, pair_faults
 from chaos.report.gaps import GapBounds, explain, figures_by_kind, find_gaps, percentile
 from chaos.report.operations import Operation, collect_operations
-from logcluster.check.history import Event
+from logcluster_sim.check.history import Event
 
 KILLS = {(5000, 5600), (25000, 25700), (45000, 45800)}
 

@@ -17,9 +17,9 @@ from chaos.interfaces import RunFiles
 from chaos.report import write_report
 from chaos.report.excerpts import AROUND_NS, Windows, find_logs, make_excerpts, read_log, time_of
 from chaos.report.timeline import PARTITIONS_SHOWN_MAX
-from logcluster.check.checker import check
-from logcluster.check.history import Event, write_history
-from logcluster.check.registry import Anomaly
+from logcluster_sim.check.checker import check
+from logcluster_sim.check.history import Event, write_history
+from logcluster_sim.check.registry import Anomaly
 
 pytestmark = pytest.mark.medium
 

@@ -7,7 +7,7 @@ import pytest
 from chaos.report.cluster import Fault
 from chaos.report.operations import Operation, Outcome, collect_operations
 from chaos.report.pauses import Pause, find_pauses
-from logcluster.check.history import Event
+from logcluster_sim.check.history import Event
 
 SECOND = 1_000_000_000
 FAULT = Fault(

@@ -15,8 +15,8 @@ from report_fixture import BEGIN_NS, SECOND, Fixture, fault_lines, make_fixture,
 
 from chaos.interfaces import RunFiles
 from chaos.report import write_index, write_report
-from logcluster.check.checker import check
-from logcluster.check.registry import Anomaly, CheckOptions
+from logcluster_sim.check.checker import check
+from logcluster_sim.check.registry import Anomaly, CheckOptions
 
 pytestmark = pytest.mark.medium
 

@@ -24,7 +24,7 @@ from chaos.targets.containers import ContainerTarget
 from chaos.targets.pods import PodTarget
 from chaos.watching import ClusterWatch
 from chaos.workloads.recording import HistoryWriter
-from logcluster.workloads.voice import Voice
+from logcluster_sim.recording.voice import Voice
 
 
 class SlowTarget:

@@ -17,8 +17,8 @@ from chaos.runner import Run
 from chaos.scenario import Scenario, ScenarioError, load, parse, written
 from chaos.soak import soak_scenario
 from chaos.workloads import WORKLOADS
-from logcluster.check import checker
-from logcluster.sim import ablations
+from logcluster_sim import ablations
+from logcluster_sim.check import checker
 
 GOOD = """
 name = "small"

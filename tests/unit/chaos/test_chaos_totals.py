@@ -19,8 +19,8 @@ from chaos.workloads.flight_records import (
 )
 from chaos.workloads.totals import _add
 from chaos.workloads.totals_check import TotalsCheckOptions, TotalsCheckWorker
-from logcluster.check.payload import encode
 from logcluster.client.records import ConsumerRecord
+from logcluster_sim.check.payload import encode
 
 FIRST, SECOND, OTHER = Flight(0, "UA", 1400, 11), Flight(1, "UA", 1416, -20), Flight(2, "AA", 1089, 33)
 RIGHT = {"UA": Total(2, 2816, -9), "AA": Total(1, 1089, 33)}

@@ -18,9 +18,9 @@ from chaos import client
 from chaos.workloads.drain import DrainOptions, DrainWorker
 from chaos.workloads.recording import HistoryWriter
 from chaos.workloads.worker import Options, Worker
-from logcluster.check.history import Event, read_history
 from logcluster.model.errors import UnknownServerError
 from logcluster.runtime.event_log import get_logger
+from logcluster_sim.check.history import Event, read_history
 
 
 class Playing(Worker):

@@ -12,14 +12,14 @@ from chaos.histories import merge
 from chaos.workloads.doubts import DoubtfulCalls
 from chaos.workloads.recording import HistoryWriter
 from chaos.workloads.records import RecordMaker, companions_of
-from logcluster.check.history import Event, read_history
-from logcluster.check.payload import is_corrupt
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import InvalidRecord, LogClusterError, RequestTimedOut, UnknownServerError
 from logcluster.runtime.clock import SystemClock
-from logcluster.workloads.consuming import polled
-from logcluster.workloads.records import names_of, verified_value
-from logcluster.workloads.voice import Voice
+from logcluster_sim.check.history import Event, read_history
+from logcluster_sim.check.payload import is_corrupt
+from logcluster_sim.recording.consuming import polled
+from logcluster_sim.recording.records import names_of, verified_value
+from logcluster_sim.recording.voice import Voice
 
 
 @pytest.fixture

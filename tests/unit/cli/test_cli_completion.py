@@ -19,8 +19,8 @@ from logcluster.cli.app import app
 from logcluster.cli.global_options import Settings
 from logcluster.client.admin.queue_directory import directory_of
 from logcluster.client.admin.routing import DefinitionListing
-from logcluster.devcluster.layout import dev_ports
-from logcluster.devcluster.state import DevCluster
+from logcluster.testing.devcluster.layout import dev_ports
+from logcluster.testing.devcluster.state import DevCluster
 
 
 class Admin:

@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner, Result
 
+from logcluster.apps.overview.cluster_checks import Check, Status
 from logcluster.cli.app import app
 from logcluster.cli.doctor import commands, examination, node
 from logcluster.cli.doctor.network import reason_of
@@ -43,7 +44,6 @@ from logcluster.model.errors import (
 from logcluster.model.ids import Endpoint, TopicPartition
 from logcluster.model.queues import QueueStall
 from logcluster.model.rights import ANY, Acl, AclOperation, PatternType, Permission, ResourceType
-from logcluster.overview.cluster_checks import Check, Status
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.interpreter import OPTIMISED, PLAIN, UNKNOWN, Interpreter
 from logcluster.wire.gen.logcluster.v1.metadata_pb2 import GetNodeStatusResponse, NodeWarning

@@ -5,10 +5,10 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+from logcluster.apps.overview.cluster_checks import Status, broker_states
 from logcluster.cli.admin.brokers import _broker_row, _health, _what_is_wrong
 from logcluster.client.admin.descriptions import ClusterFacts, QuorumFacts
 from logcluster.client.metadata_cache import BrokerFacts
-from logcluster.overview.cluster_checks import Status, broker_states
 
 BROKERS = tuple(
     BrokerFacts(broker_id=number, host="h", grpc_port=1, lane_port=2, is_disk_full=number == 2) for number in (1, 2)

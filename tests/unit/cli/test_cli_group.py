@@ -16,6 +16,8 @@ import pytest
 import typer
 from typer.testing import CliRunner, Result
 
+from logcluster.apps.overview.group_names import member_name, partitions_text
+from logcluster.apps.overview.text import span_text
 from logcluster.cli import connection
 from logcluster.cli.admin import group as group_commands
 from logcluster.cli.admin.group_reset import reset_point, reset_topics
@@ -38,8 +40,6 @@ from logcluster.client.admin.lag import PartitionLag
 from logcluster.client.records import Timestamp
 from logcluster.model import errors
 from logcluster.model.ids import TopicPartition
-from logcluster.overview.group_names import member_name, partitions_text
-from logcluster.overview.text import span_text
 from logcluster.runtime.clock import SystemClock
 
 NOW_MS = 1_700_000_000_000

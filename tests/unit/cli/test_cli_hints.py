@@ -22,8 +22,8 @@ from typer.testing import CliRunner
 
 from logcluster.cli.admin import brokers
 from logcluster.cli.app import app
-from logcluster.devcluster.layout import dev_ports
-from logcluster.devcluster.state import DevCluster
+from logcluster.testing.devcluster.layout import dev_ports
+from logcluster.testing.devcluster.state import DevCluster
 
 ROOT = Path(__file__).resolve().parents[3]
 COMMANDS = typer.main.get_command(app)
@@ -106,7 +106,7 @@ def mentions() -> Iterator[Mention]:
     pages += [*(ROOT / "examples").glob("*.md"), *(ROOT / "deploy").rglob("*.md"), *(ROOT / "deploy").rglob("*.yaml")]
     for path in (*pages, *(ROOT / "proto").rglob("*.proto")):
         yield from in_page(path.read_text(encoding="utf-8"), path.relative_to(ROOT).as_posix())
-    for path in (*(ROOT / "logcluster").rglob("*.py"), *(ROOT / "examples").glob("*.py")):
+    for path in (*ROOT.glob("logcluster*/**/*.py"), *(ROOT / "examples").glob("*.py")):
         if "gen" not in path.relative_to(ROOT).parts:
             yield from in_source(path.read_text(encoding="utf-8"), path.relative_to(ROOT).as_posix())
 

@@ -12,8 +12,8 @@ from logcluster.cli.admin import dlq, queue
 from logcluster.cli.app import app
 from logcluster.client.admin.queue_directory import QueueDirectory
 from logcluster.client.dead_letters import DeadLetterReceipt
-from logcluster.devcluster import cluster as dev_cluster
 from logcluster.model.errors import BrokerNotAvailable, GroupIdNotFound, InvalidRequest, QueueNotFound
+from logcluster.testing.devcluster import cluster as dev_cluster
 
 
 @pytest.fixture

@@ -116,8 +116,8 @@ def test_a_node_does_without_the_libraries_of_the_command_line() -> None:
 import sys
 from logcluster.cli.serve.fast_start import prepare
 assert prepare({["serve", *(word for pair in BASE for word in ("--set", pair))]!r}, {{}})
-import logcluster.node.program
-from logcluster.observability import logs
+import logcluster.cli.serve.program
+from logcluster.runtime import logs
 logs.configure(level="info", format_name="console", node_id=0)
 print(sorted({{"typer", "pydantic", "rich", "pygments", "kafka"}} & sys.modules.keys()))
 """
@@ -129,7 +129,7 @@ def test_a_node_that_cannot_start_reports_no_request_in_doubt(monkeypatch: pytes
     def fail(*_: object) -> int:
         raise StorageFailure("no space left on device")
 
-    monkeypatch.setattr("logcluster.node.program.run", fail)
+    monkeypatch.setattr("logcluster.cli.serve.program.run", fail)
 
     shown = typer.testing.CliRunner().invoke(app, ["serve", *(f"--set={one}" for one in BASE)])
 

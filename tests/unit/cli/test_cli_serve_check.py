@@ -17,9 +17,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from typer.testing import CliRunner
 
 from logcluster.cli.app import app
-from logcluster.devcluster.layout import NodePlan, free_ports, plan_nodes, write_configs
 from logcluster.storage.log_directory import identify_directory
 from logcluster.storage.posix_filesystem import PosixFilesystem
+from logcluster.testing.devcluster.layout import NodePlan, free_ports, plan_nodes, write_configs
 from tests.support.cluster.certificate_files import Files
 
 

@@ -15,12 +15,12 @@ import typer
 from typer.testing import CliRunner, Result
 
 from logcluster.cli.app import app
-from logcluster.cli.sim import campaigns
-from logcluster.cli.sim.commands import seed_range
-from logcluster.cli.sim.text import print_problems
-from logcluster.sim.faults.kinds import FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.report import FoundProblem
+from logcluster_sim.cli import campaigns
+from logcluster_sim.cli.commands import seed_range
+from logcluster_sim.cli.text import print_problems
+from logcluster_sim.faults.kinds import FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.report import FoundProblem
 
 pytestmark = pytest.mark.medium
 
@@ -28,10 +28,10 @@ FAKE_WORKER = """
 import os
 from dataclasses import dataclass
 from typing import Any
-from logcluster.sim.faults.kinds import FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.report import core_result_to_json, result_to_json
-from logcluster.sim.worker import serve
+from logcluster_sim.faults.kinds import FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.report import core_result_to_json, result_to_json
+from logcluster_sim.worker import serve
 from types import SimpleNamespace as Fields
 
 # Seeds that are multiples of 5 fail when a crash is in the plan; 13 kills its worker; without fsync 7 loses a write.
@@ -97,7 +97,7 @@ def sim(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Invoke:
     script.write_text(FAKE_WORKER)
     (tmp_path / "cwd").mkdir()
     monkeypatch.chdir(tmp_path / "cwd")
-    monkeypatch.setattr("logcluster.sim.campaign.worker_command", lambda: [sys.executable, str(script)])
+    monkeypatch.setattr("logcluster_sim.campaign.worker_command", lambda: [sys.executable, str(script)])
     fakes: dict[str, dict[str, Any]] = {
         "ablations": {
             "fsync": FakeAblation("on disk before the ack", frozenset({"durability-gap"})),

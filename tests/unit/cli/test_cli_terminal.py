@@ -12,7 +12,7 @@ from logcluster.cli.command import CommandFailed, report_error
 from logcluster.cli.global_options import Settings
 from logcluster.cli.top.text import print_verdict
 from logcluster.model.printable import printable
-from logcluster.observability.logs import formatter
+from logcluster.runtime.logs import formatter
 
 TEXT = "a\x1b]0;title\x07\x9b2J\r\nFORGED\u2028\u202egnp.exe\ud83d[/red]"
 SHOWN = r"a\x1b]0;title\x07\x9b2J\r\nFORGED\u2028\u202egnp.exe\ud83d[/red]"

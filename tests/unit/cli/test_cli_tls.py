@@ -9,17 +9,17 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
+from logcluster.apps.overview.cluster_checks import Status
 from logcluster.cli.command import command, new_group
 from logcluster.cli.doctor.node import certificate
 from logcluster.cli.global_options import Settings, initial_settings, with_options
 from logcluster.cli.local_node import own_settings
 from logcluster.config import load
 from logcluster.config.sections import TlsSection
-from logcluster.devcluster import processes
-from logcluster.devcluster.layout import NodePorts, plan_nodes
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.tls import Tls
-from logcluster.overview.cluster_checks import Status
+from logcluster.testing.devcluster import processes
+from logcluster.testing.devcluster.layout import NodePorts, plan_nodes
 
 CA, CERT, KEY = (f"LOGCLUSTER_TLS_{name}_FILE" for name in ("CA", "CERT", "KEY"))
 NODE = ["cluster.id=c", "node.id=1", 'quorum.voters=["1@127.0.0.1:7071"]', "data.dir=/tmp/x"]

@@ -15,6 +15,15 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
+from logcluster.apps.overview import node_pages
+from logcluster.apps.overview.health import problems_of
+from logcluster.apps.overview.node_pages import NodePages
+from logcluster.apps.overview.rows import View
+from logcluster.apps.overview.sampling import positions
+from logcluster.apps.overview.scraped_metrics import Metrics, parse_metrics
+from logcluster.apps.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, QueueSnapshot, Snapshot
+from logcluster.apps.overview.steps import at_once
+from logcluster.apps.overview.view import compare_snapshots
 from logcluster.cli.app import app
 from logcluster.cli.global_options import OutputFormat, Settings
 from logcluster.cli.top.commands import watch
@@ -27,15 +36,6 @@ from logcluster.client.metadata_cache import BrokerFacts, PartitionFacts, TopicF
 from logcluster.model.errors import BrokerNotAvailable
 from logcluster.model.ids import TopicPartition
 from logcluster.model.text import format_size
-from logcluster.overview import node_pages
-from logcluster.overview.health import problems_of
-from logcluster.overview.node_pages import NodePages
-from logcluster.overview.rows import View
-from logcluster.overview.sampling import positions
-from logcluster.overview.scraped_metrics import Metrics, parse_metrics
-from logcluster.overview.snapshot import BrokerSnapshot, EndOffset, GroupSnapshot, QueueSnapshot, Snapshot
-from logcluster.overview.steps import at_once
-from logcluster.overview.view import compare_snapshots
 
 ORDERS = TopicPartition("orders", 0)
 

@@ -10,7 +10,7 @@ import pytest
 import logcluster
 from logcluster.model import errors
 
-SERVER = ["broker", "storage", "api", "node", "core.controller", "core.raft", "core.replication", "config"]
+SERVER = ["broker", "storage", "protocols", "node", "core.controller", "core.raft", "core.replication", "config"]
 
 
 def test_every_error_is_there_under_its_name() -> None:

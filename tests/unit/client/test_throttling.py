@@ -16,7 +16,7 @@ from logcluster.client.context import ClientOptions
 from logcluster.core.rights.quotas import Meter
 from logcluster.model import errors
 from logcluster.model.ids import Endpoint
-from logcluster.sim.clock import SimulatedClock
+from logcluster_sim.clock import SimulatedClock
 
 RATE = 10_000
 

@@ -10,17 +10,17 @@ from support.snapshots import EPOCH_MS, broker, snapshot, topic
 from logcluster.apps.console.pages.brokers import replicas_on
 from logcluster.apps.console.pages.findings import health_of
 from logcluster.apps.console.pages.overview import backlogs
+from logcluster.apps.overview.health import problems_of
+from logcluster.apps.overview.rows import GroupRow
+from logcluster.apps.overview.scraped_metrics import parse_metrics
+from logcluster.apps.overview.snapshot import QueueSnapshot
+from logcluster.apps.overview.view import compare_snapshots
 from logcluster.client.admin.descriptions import QuorumFacts, VoterFacts
 from logcluster.client.admin.lag import LagTotal, LagTrend
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueuePartitionFacts
 from logcluster.client.dead_letters import DeadLetterListing
 from logcluster.model.errors import ClusterAuthorizationFailed, RequestTimedOut
 from logcluster.model.moves import PartitionMove
-from logcluster.overview.health import problems_of
-from logcluster.overview.rows import GroupRow
-from logcluster.overview.scraped_metrics import parse_metrics
-from logcluster.overview.snapshot import QueueSnapshot
-from logcluster.overview.view import compare_snapshots
 
 
 def letters(group, count=3):

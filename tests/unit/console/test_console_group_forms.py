@@ -17,12 +17,12 @@ from logcluster.apps.console.pages.groups.reset_forms import (
     reset_partitions,
     target_text,
 )
+from logcluster.apps.overview.lag_samples import PARTITIONS_MAX, RecentSamples, observed_samples
+from logcluster.apps.overview.rows import GroupRow
+from logcluster.apps.overview.snapshot import GroupSnapshot
+from logcluster.apps.overview.view import _group_row
 from logcluster.client.admin.group_descriptions import OffsetChange, Shift
 from logcluster.client.admin.lag import LagSample, LagTotal, LagTrend, PartitionLag
-from logcluster.overview.lag_samples import PARTITIONS_MAX, RecentSamples, observed_samples
-from logcluster.overview.rows import GroupRow
-from logcluster.overview.snapshot import GroupSnapshot
-from logcluster.overview.view import _group_row
 
 FACTS: Any = SimpleNamespace(members=(), offsets=[SimpleNamespace(topic=topic, partition=1) for topic in "ab"])
 LAG = PartitionLag(topic="t", partition=0, committed=5, log_start_offset=0, end_offset=9, records=4, seconds=1)

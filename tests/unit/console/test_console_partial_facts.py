@@ -20,16 +20,16 @@ from logcluster.apps.console.pages.topics.partitions import contents_of
 from logcluster.apps.console.pages.topics.topic_list import topics
 from logcluster.apps.console.pages.transactions import transactions
 from logcluster.apps.console.templating import Templates
+from logcluster.apps.overview.history import History
+from logcluster.apps.overview.monitor import Observation
+from logcluster.apps.overview.scraped_metrics import parse_metrics
+from logcluster.apps.overview.snapshot import GroupSnapshot, QueueSnapshot, Rights
+from logcluster.apps.overview.view import compare_snapshots
 from logcluster.cli.top.text import print_view, view_json
 from logcluster.client.admin.lag import PartitionLag
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 from logcluster.model.errors import GroupAuthorizationFailed, RequestTimedOut, TopicAuthorizationFailed
 from logcluster.model.moves import PartitionMove
-from logcluster.overview.history import History
-from logcluster.overview.monitor import Observation
-from logcluster.overview.scraped_metrics import parse_metrics
-from logcluster.overview.snapshot import GroupSnapshot, QueueSnapshot, Rights
-from logcluster.overview.view import compare_snapshots
 from logcluster.runtime.scope import TaskScope
 
 TEMPLATES = Templates()

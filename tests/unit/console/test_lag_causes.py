@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
+from logcluster.apps.overview.lag_causes import diagnose
+from logcluster.apps.overview.lag_evidence import Place
+from logcluster.apps.overview.lag_findings import Cause
 from logcluster.client.admin.group_descriptions import GroupEvent, GroupFacts, MemberFacts
 from logcluster.client.admin.group_progress import GroupProgress, PartitionProgress
 from logcluster.client.admin.lag import LagSample, partition_lag
 from logcluster.model.ids import TopicPartition
-from logcluster.overview.lag_causes import diagnose
-from logcluster.overview.lag_evidence import Place
-from logcluster.overview.lag_findings import Cause
 
 NOW_MS = 1_700_000_000_000
 

@@ -7,7 +7,6 @@ from time import process_time
 import pytest
 from support.core.controller_bench import Bench
 
-from logcluster.api.kafka.admin.quorum import METADATA_TOPIC
 from logcluster.core.controller.requests import (
     AlterTopicConfig,
     CreatePartitions,
@@ -29,6 +28,7 @@ from logcluster.model.errors import (
     UnknownTopicOrPartition,
 )
 from logcluster.model.internal_topics import GROUP_TOPIC, QUEUE_TOPIC, SCHEDULE_TOPIC, TRANSACTION_TOPIC
+from logcluster.protocols.kafka.admin.quorum import METADATA_TOPIC
 
 
 def create(bench, *topics, **options):

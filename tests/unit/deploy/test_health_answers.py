@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from logcluster.api.node_health import (
+from logcluster.node.services.operations import OPERATIONS
+from logcluster.node.status.health import (
     AUTHENTICATION_SERVICE,
     CHANGING_SERVICES,
     DATA_SERVICES,
@@ -23,7 +24,6 @@ from logcluster.api.node_health import (
     serving,
     state_of,
 )
-from logcluster.api.operations import OPERATIONS
 
 FINE = Observed(is_broker=True, is_controller=True, is_started=True, is_shutting_down=False, silence_ms=100)
 CONTROLLER = replace(FINE, is_broker=False, silence_ms=None, has_metadata=False)

@@ -26,13 +26,13 @@ from support.cluster.pod_support import (
 )
 
 from logcluster import node
-from logcluster.api.node_observer import NodeObserver
 from logcluster.cli.app import app
 from logcluster.cli.values import duration_ms
 from logcluster.config import load
 from logcluster.config.node import NodeConfig
 from logcluster.node.component import DRAIN_GRACE_MS
 from logcluster.node.quorum import RESIGN_TIMEOUT_MS
+from logcluster.node.status.observer import NodeObserver
 
 VERSIONS = ("1.27", "1.37")
 """The oldest with StatefulSet ordinals switched on, and the newest schemas there are."""

@@ -14,12 +14,12 @@ import pytest
 from support.cluster.ports import free_base_port
 
 from logcluster.cli.dev_applications import application_lines, application_urls, await_applications, spawn_applications
-from logcluster.devcluster import applications
-from logcluster.devcluster.applications import client_options
-from logcluster.devcluster.growth import open_or_create
-from logcluster.devcluster.layout import dev_ports
-from logcluster.devcluster.processes import send_signal
-from logcluster.devcluster.state import DevCluster
+from logcluster.testing.devcluster import applications
+from logcluster.testing.devcluster.applications import client_options
+from logcluster.testing.devcluster.growth import open_or_create
+from logcluster.testing.devcluster.layout import dev_ports
+from logcluster.testing.devcluster.processes import send_signal
+from logcluster.testing.devcluster.state import DevCluster
 
 HOST = "127.0.0.1"
 SERVER = """
@@ -176,6 +176,6 @@ def test_the_options_name_every_broker_and_a_certificate_only_if_one_is_required
 
 
 def test_commands_look_for_a_dev_cluster_without_the_packages_of_the_server() -> None:
-    program = "import sys; sys.modules['msgspec'] = None; import logcluster.devcluster.state"
+    program = "import sys; sys.modules['msgspec'] = None; import logcluster.testing.devcluster.state"
 
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -10,12 +10,12 @@ from support.cluster.ports import free_base_port
 from logcluster.cli import dev
 from logcluster.cli.global_options import Settings
 from logcluster.config import load
-from logcluster.devcluster.cluster import NodeProcesses
-from logcluster.devcluster.growth import add_brokers, open_or_create
-from logcluster.devcluster.probe import Readiness
-from logcluster.devcluster.state import DevCluster
 from logcluster.model.balance import DECOMMISSIONED_FILE
 from logcluster.model.errors import InvalidRequest, NotReady, RequestTimedOut
+from logcluster.testing.devcluster.cluster import NodeProcesses
+from logcluster.testing.devcluster.growth import add_brokers, open_or_create
+from logcluster.testing.devcluster.probe import Readiness
+from logcluster.testing.devcluster.state import DevCluster
 
 NODE = """#!/bin/sh
 case "$*" in *broken*) exit 1;; esac
@@ -31,7 +31,7 @@ async def cluster(tmp_path, monkeypatch):
     script = tmp_path / "node"
     script.write_text(NODE)
     script.chmod(0o755)
-    monkeypatch.setattr("logcluster.devcluster.processes.sys.executable", str(script))
+    monkeypatch.setattr("logcluster.testing.devcluster.processes.sys.executable", str(script))
     monkeypatch.setattr(NodeProcesses, "probe", probe)
     made = open_or_create(tmp_path, nodes=None, port=free_base_port(6), racks=["a", "b"])
     made.overrides = ["tls.http=true"]
@@ -109,7 +109,7 @@ async def test_up_leaves_nodes_running_that_only_wait_to_become_voters(cluster, 
     await cluster.processes.stop()
     monkeypatch.setattr(NodeProcesses, "probe", probe)
     monkeypatch.setattr(dev, "_stop_on_signals", asyncio.Event)
-    monkeypatch.setattr("logcluster.devcluster.growth.open_or_create", lambda *_, **__: cluster)
+    monkeypatch.setattr("logcluster.testing.devcluster.growth.open_or_create", lambda *_, **__: cluster)
     await dev.up(Settings(), data=cluster.directory, detach=True, no_console=True, no_registry=True)
     assert all(cluster.processes.pid(node_id) for node_id in range(3))
     shown = capsys.readouterr().err

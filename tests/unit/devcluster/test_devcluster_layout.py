@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 
 from logcluster.config import load
-from logcluster.devcluster.cluster import NodeProcesses
-from logcluster.devcluster.layout import (
+from logcluster.model.errors import InvalidRequest
+from logcluster.rpc.cluster_secret import read_secrets
+from logcluster.testing.devcluster.cluster import NodeProcesses
+from logcluster.testing.devcluster.layout import (
     FREE_PORT_FIRST,
     FREE_PORT_LAST,
     dev_ports,
@@ -23,9 +25,7 @@ from logcluster.devcluster.layout import (
     render_toml,
     write_configs,
 )
-from logcluster.devcluster.port_claims import CLAIMS_MAX, claim_port
-from logcluster.model.errors import InvalidRequest
-from logcluster.rpc.cluster_secret import read_secrets
+from logcluster.testing.devcluster.port_claims import CLAIMS_MAX, claim_port
 
 
 def test_node_i_listens_on_port_plus_ten_times_i() -> None:
@@ -50,7 +50,7 @@ def test_free_ports_are_distinct_and_outside_the_range_of_outgoing_connections()
 
 
 def test_free_ports_leave_out_a_port_somebody_listens_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.devcluster.layout.claim_port", lambda host, port: True)
+    monkeypatch.setattr("logcluster.testing.devcluster.layout.claim_port", lambda host, port: True)
     first = free_ports(1, random.Random(7))[0]
     with socket.create_server(("127.0.0.1", first.lane)):
         assert not port_is_free("127.0.0.1", first.lane)
@@ -60,7 +60,7 @@ def test_free_ports_leave_out_a_port_somebody_listens_on(monkeypatch: pytest.Mon
 def test_two_processes_do_not_choose_the_same_free_ports() -> None:
     ours = free_ports(3, random.Random(8))
     program = (
-        "import random; from logcluster.devcluster.layout import free_ports;"
+        "import random; from logcluster.testing.devcluster.layout import free_ports;"
         "print(*(ports.grpc for ports in free_ports(3, random.Random(8))))"
     )
 

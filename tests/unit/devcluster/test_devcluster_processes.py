@@ -18,10 +18,11 @@ import pytest
 
 from logcluster.cli.connection import bootstrap_of
 from logcluster.cli.global_options import Settings
-from logcluster.devcluster.cluster import NodeProcesses
-from logcluster.devcluster.layout import dev_ports, free_ports, plan_nodes
-from logcluster.devcluster.probe import Readiness
-from logcluster.devcluster.processes import (
+from logcluster.model.errors import InvalidRequest, NotFound, RequestTimedOut
+from logcluster.testing.devcluster.cluster import NodeProcesses
+from logcluster.testing.devcluster.layout import dev_ports, free_ports, plan_nodes
+from logcluster.testing.devcluster.probe import Readiness
+from logcluster.testing.devcluster.processes import (
     ProcessIdentity,
     ProcessState,
     identify,
@@ -30,8 +31,7 @@ from logcluster.devcluster.processes import (
     spawn_node,
     state_of,
 )
-from logcluster.devcluster.state import DevCluster, locked, running_with
-from logcluster.model.errors import InvalidRequest, NotFound, RequestTimedOut
+from logcluster.testing.devcluster.state import DevCluster, locked, running_with
 
 
 @pytest.fixture
@@ -135,7 +135,7 @@ def test_torn_state_is_found_again_from_the_nodes_files(tmp_path: Path, torn: st
 def noted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DevCluster:
     """A cluster whose nodes, once they run, write their pid into their directory and wait."""
     script = "echo $$ > began; exec sleep 1000"
-    monkeypatch.setattr("logcluster.devcluster.processes.sys.executable", str(tmp_path / "node"))
+    monkeypatch.setattr("logcluster.testing.devcluster.processes.sys.executable", str(tmp_path / "node"))
     (tmp_path / "node").write_text(f"#!/bin/sh\n{script}\n")
     (tmp_path / "node").chmod(0o755)
     cluster = DevCluster.create(

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from logcluster.devcluster.processes import PARENT_PID_VARIABLE
+from logcluster.testing.devcluster.processes import PARENT_PID_VARIABLE
 
 
 def serve(parent_pid):

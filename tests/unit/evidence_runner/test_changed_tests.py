@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from evidence import changed
+from scripts.evidence import changed
 
 FILES = {
     "logcluster/storage/log.py": "",
-    "logcluster/api/amqp/connection.py": "",
+    "logcluster/protocols/amqp/connection.py": "",
     "logcluster/client/metadata.py": "",
     "logcluster/broker/requests/fetch.py": "",
     "docs/guide.md": "",
@@ -52,7 +52,7 @@ def root(tmp_path: Path) -> Path:
     ("path", "expected"),
     [
         ("logcluster/storage/log.py", ["test_direct", "test_indirect"]),
-        ("logcluster/api/amqp/connection.py", ["test_celery"]),
+        ("logcluster/protocols/amqp/connection.py", ["test_celery"]),
         ("logcluster/client/metadata.py", ["test_idle"]),
         ("logcluster/broker/requests/fetch.py", []),
         ("docs/guide.md", ["test_pages"]),

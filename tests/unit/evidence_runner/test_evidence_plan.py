@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
+from chaos.fuzz.targets import TARGETS
 from chaos.matrix import generated
 from chaos.scenario import written
-from evidence import readers
-from evidence.part import Coverage, Part
-from evidence.plan import campaign
-from evidence.share import SHARES, full_test
-from fuzz.targets import TARGETS
-from logcluster.sim.ablations import ABLATIONS
-from logcluster.sim.lasting.cases import CASES as LASTING_CASES
-from logcluster.sim.run import PARTS as WORKLOADS
+from logcluster_sim.ablations import ABLATIONS
+from logcluster_sim.lasting.cases import CASES as LASTING_CASES
+from logcluster_sim.run import PARTS as WORKLOADS
+from scripts.evidence import readers
+from scripts.evidence.part import Coverage, Part
+from scripts.evidence.plan import campaign
+from scripts.evidence.share import SHARES, full_test
 
 ROOT = Path(__file__).resolve().parents[3]
 REAL_PROCESSES = ("integration", "e2e", "kubelet", "differential")

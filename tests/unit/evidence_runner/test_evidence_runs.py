@@ -13,15 +13,15 @@ from pathlib import Path
 import psutil
 import pytest
 
-from evidence.ledger import LEDGER, Ledger
+from scripts.evidence.ledger import LEDGER, Ledger
 
 pytestmark = pytest.mark.medium
 
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAM = """
 import pathlib, sys
-from evidence import command, execution, readers
-from evidence.part import Coverage, Part, Step
+from scripts.evidence import command, execution, readers
+from scripts.evidence.part import Coverage, Part, Step
 execution.POLL_S = 0.01
 def part(name, script="true", **options):
     return Part(name, [Step(["sh", "-c", f"echo {name} >> build/ran; {script}"], 3, "a tool")], **options)

@@ -4,11 +4,11 @@ import pytest
 from support.core.classic_bench import DELAY_MS, ClassicBench, subscription
 from support.core.group_bench import Bench
 
-from logcluster.api.kafka.errors import JOIN_GROUP_CODES, coordinator_error_code
 from logcluster.core.coordinators.groups.requests import Subscription
 from logcluster.core.coordinators.groups.share_groups import ShareGroups, ShareHeartbeat
 from logcluster.core.rights.pools import Pool
 from logcluster.model.errors import CoordinatorLoadInProgress, LimitExceeded
+from logcluster.protocols.kafka.errors import JOIN_GROUP_CODES, coordinator_error_code
 
 
 def exhaust(bench, user="full"):

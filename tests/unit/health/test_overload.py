@@ -6,8 +6,8 @@ import pytest
 
 from logcluster.broker.health.peer_watch import BUSY_BYTES_MIN, PeerWatch
 from logcluster.core.health.evidence import ROUND_MS, Evidence
-from logcluster.devcluster.cluster import READY_TIMEOUT_MS, start_timeout_ms
 from logcluster.model.ids import Endpoint
+from logcluster.testing.devcluster.cluster import READY_TIMEOUT_MS, start_timeout_ms
 
 
 @pytest.mark.parametrize(("bytes_per_round", "failing_ms"), [(BUSY_BYTES_MIN, {}), (100, {1: 4_000})])

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from logcluster.api.tiering.service import TieringServicer
 from logcluster.broker.tiering.sharing import BACKOFF_MS_MAX, FAILURES_REPORTED, SharingCheck
 from logcluster.model.errors import InvalidRequest, RemoteStorageUnavailable
+from logcluster.node.services.tiering_service import TieringServicer
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1.tiering_pb2 import ProbeObjectRequest
 

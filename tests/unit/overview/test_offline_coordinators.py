@@ -6,12 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from logcluster.apps.overview.cluster_checks import Status, passed, warned
+from logcluster.apps.overview.coordinators import offline_coordinators, qualify_partial
 from logcluster.cli import connection
 from logcluster.cli.admin.absence import explaining_offline
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
 from logcluster.model.errors import CoordinatorNotAvailable, RequestTimedOut
-from logcluster.overview.cluster_checks import Status, passed, warned
-from logcluster.overview.coordinators import offline_coordinators, qualify_partial
 
 
 def topic(name, *leaders):

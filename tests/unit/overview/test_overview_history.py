@@ -7,13 +7,13 @@ from dataclasses import replace
 import pytest
 from support.snapshots import EPOCH_MS, snapshot, topic
 
+from logcluster.apps.overview import history as histories
+from logcluster.apps.overview.baseline import Baseline
+from logcluster.apps.overview.history import History
+from logcluster.apps.overview.snapshot import GroupSnapshot, LogState, Rights
+from logcluster.apps.overview.steps import ITEMS_PER_STEP, at_once
+from logcluster.apps.overview.view import compare_in_steps, compare_snapshots
 from logcluster.model.ids import TopicPartition
-from logcluster.overview import history as histories
-from logcluster.overview.baseline import Baseline
-from logcluster.overview.history import History
-from logcluster.overview.snapshot import GroupSnapshot, LogState, Rights
-from logcluster.overview.steps import ITEMS_PER_STEP, at_once
-from logcluster.overview.view import compare_in_steps, compare_snapshots
 
 
 class Recorder:

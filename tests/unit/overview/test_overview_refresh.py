@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from logcluster.apps.overview.refresh import DENIED_PAUSE_MS, Fact, Rotation
 from logcluster.client.admin.topics import list_topics
 from logcluster.client.metadata_cache import MetadataCache
 from logcluster.model.errors import BrokerNotAvailable, GroupAuthorizationFailed
-from logcluster.overview.refresh import DENIED_PAUSE_MS, Fact, Rotation
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.v1 import metadata_pb2
 

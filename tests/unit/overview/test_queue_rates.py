@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from logcluster.overview.queue_rates import measure
+from logcluster.apps.overview.queue_rates import measure
 
 
 def queue(*partitions, failures=()):

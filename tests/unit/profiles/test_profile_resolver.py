@@ -18,11 +18,11 @@ from logcluster.cli.global_options import Settings, initial_settings, with_optio
 from logcluster.client.profiles import arguments
 from logcluster.client.profiles.resolver import name_profile
 from logcluster.client.profiles.store import profiles_path
-from logcluster.devcluster.cluster import NodeProcesses
-from logcluster.devcluster.layout import dev_ports
-from logcluster.devcluster.processes import ProcessState
-from logcluster.devcluster.state import DevCluster
 from logcluster.model.errors import BrokerNotAvailable, InvalidConfig, NotFound
+from logcluster.testing.devcluster.cluster import NodeProcesses
+from logcluster.testing.devcluster.layout import dev_ports
+from logcluster.testing.devcluster.processes import ProcessState
+from logcluster.testing.devcluster.state import DevCluster
 
 PROD = {
     "bootstrap": "127.0.0.1:1,127.0.0.1:2",

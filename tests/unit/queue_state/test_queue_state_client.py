@@ -23,7 +23,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.ids import TopicId
 from logcluster.model.queues import QueuePartitionKey, StoredQueue
-from logcluster.sim.clock import SimulatedClock
+from logcluster_sim.clock import SimulatedClock
 
 QUEUE = QueuePartitionKey("workers", TopicId(b"o" * 16), 0)
 

@@ -11,11 +11,11 @@ from random import Random
 
 import pytest
 
-from logcluster.sim.cores.raft_disk import RaftDisk
-from logcluster.sim.cores.raft_faults import RaftStorm
-from logcluster.sim.cores.raft_options import RaftOptions
-from logcluster.sim.cores.raft_world import RaftWorld, directory_of
-from logcluster.sim.cores.result import RunRecorder
+from logcluster_sim.cores.raft_disk import RaftDisk
+from logcluster_sim.cores.raft_faults import RaftStorm
+from logcluster_sim.cores.raft_options import RaftOptions
+from logcluster_sim.cores.raft_world import RaftWorld, directory_of
+from logcluster_sim.cores.result import RunRecorder
 
 CALM_MS = 1_500
 RESETS = {"leader-completeness", "committed-changed", "election-safety", "state-machine-safety"}

@@ -16,10 +16,10 @@ from logcluster.core.raft.messages import VoterId
 from logcluster.core.rebuild.plan import plan_rebuild
 from logcluster.model.errors import InconsistentClusterId, InvalidRequest
 from logcluster.model.rebuilds import generation_of
-from logcluster.sim.simulated_node import SimulatedNode
-from logcluster.sim.tiering.store import Bucket, StoreClient
-from logcluster.sim.world import World, WorldOptions
 from logcluster.storage.raft_store import RaftStore
+from logcluster_sim.simulated_node import SimulatedNode
+from logcluster_sim.tiering.store import Bucket, StoreClient
+from logcluster_sim.world import World, WorldOptions
 
 SETTINGS = {"groups.partitions": 2, "broker.replica_lag_time_max_ms": 1_000}
 VOTERS = (0, 1, 2)

@@ -15,7 +15,7 @@ from logcluster.record.batch import decode_records, read_header
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Buffer, Compression, compress, decompress
 from logcluster.record.header import seal
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch, encode_record
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, encode_batch, encode_record
 
 DATA = build_batch([(1_000 + i, b"k", b"v" * 40, []) for i in range(5)])
 

@@ -18,7 +18,7 @@ from logcluster.record.batch import (
 )
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, crc32c, decode_batch, encode_batch
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, crc32c, decode_batch, encode_batch
 
 RECORDS = [(1_000, b"k1", b"v1", []), (1_005, None, b"v2", [("h", b"x")]), (1_002, b"k3", None, [])]
 BATCH = build_batch(RECORDS, producer_id=7, producer_epoch=2, base_sequence=40)

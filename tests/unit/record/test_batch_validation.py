@@ -21,7 +21,7 @@ from logcluster.record.batch import BatchHeader, decode_records, read_header, va
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression, compress
 from logcluster.record.header import seal
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch, encode_record, encode_varint
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, encode_batch, encode_record, encode_varint
 
 RECORDS = [(1_000 + i, b"key", b"value" * 20, [("h", None)]) for i in range(4)]
 CODECS = list(Compression)

@@ -6,7 +6,7 @@ import pytest
 
 from logcluster.record import checksum
 from logcluster.record.checksum import COPIED_SIZE_BYTES_MAX, crc32c
-from logcluster.record.reference import crc32c as reference
+from logcluster_sim.reference_batches import crc32c as reference
 
 DATA = bytes(range(251)) * (2 * COPIED_SIZE_BYTES_MAX // 251)
 

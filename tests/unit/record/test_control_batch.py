@@ -14,7 +14,7 @@ from logcluster.model.limits import MIB
 from logcluster.record.batch import check_crc, read_header, validate_batch
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlRecord, ControlType, build_control_batch, decode_control, read_marker
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, decode_batch, encode_batch
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, decode_batch, encode_batch
 
 
 def marker(control_type: ControlType = ControlType.COMMIT) -> bytes:

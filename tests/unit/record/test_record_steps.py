@@ -14,7 +14,6 @@ from logcluster.record.batch import read_header, validate_batch, validate_record
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression, compress
 from logcluster.record.header import seal
-from logcluster.record.reference import ReferenceRecord, encode_record, encode_varint
 from logcluster.record.steps import (
     WINDOW_SIZE_BYTES,
     BatchRecords,
@@ -22,6 +21,7 @@ from logcluster.record.steps import (
     check_at_once,
     check_in_steps,
 )
+from logcluster_sim.reference_batches import ReferenceRecord, encode_record, encode_varint
 
 STEP_COST_LIMIT = STEP_COST_MAX + WINDOW_SIZE_BYTES // 2
 """The last window of a step may hold nothing but headers of two bytes."""

@@ -7,8 +7,8 @@ import pytest
 from logcluster.model.errors import InvalidTimestamp
 from logcluster.record.batch import decode_records, read_header, validate_batch, validate_records
 from logcluster.record.compression import Compression
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch
 from logcluster.record.timestamps import check_times, correct_newest
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, encode_batch
 
 NOW_MS = 1_790_000_000_000
 HOUR_MS = 3_600_000

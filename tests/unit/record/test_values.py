@@ -13,8 +13,8 @@ from logcluster.record import builder as builder_module
 from logcluster.record.batch import decode_records, validate_batch, validate_records
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
-from logcluster.record.reference import ReferenceRecord, encode_record
 from logcluster.record.values import Values, encode_values, record_overhead
+from logcluster_sim.reference_batches import ReferenceRecord, encode_record
 
 OFFSETS = (0, 1, 60, 63, 64, 100, 8_100, 8_191, 8_192, 16_383, 16_384, 999_990)
 DELTAS_MS = (0, 1, 63, 64, 8_191, 8_192, 10**10)

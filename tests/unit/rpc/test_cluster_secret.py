@@ -6,10 +6,10 @@ import os
 
 import pytest
 
+from logcluster.apps.overview.cluster_checks import Status
 from logcluster.cli.doctor.node import cluster_secret
 from logcluster.config import load
 from logcluster.model.errors import InvalidConfig
-from logcluster.overview.cluster_checks import Status
 from logcluster.rpc.cluster_secret import make_secret_file, read_secrets
 
 NODE = ["cluster.id=c", "node.id=1", 'quorum.voters=["1@127.0.0.1:7071"]', "data.dir=/tmp/x"]

@@ -21,8 +21,8 @@ from logcluster.rpc.lane.network import LaneOptions
 from logcluster.rpc.lane.rounds import TURNS, Rounds
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.clock import SystemClock
-from logcluster.sim.loopback import Link, LoopbackNetwork
 from logcluster.wire.status import error_from_rpc
+from logcluster_sim.loopback import Link, LoopbackNetwork
 
 SERVER = Endpoint("127.0.0.1", 7071)
 

@@ -23,12 +23,12 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from logcluster.cli.doctor import node as doctor
 from logcluster.config.sections import TlsSection
-from logcluster.metrics.catalogue import CATALOGUE
-from logcluster.metrics.exposition import Sink
-from logcluster.metrics.node_sources import tls_source
 from logcluster.model.errors import InvalidConfig
 from logcluster.model.ids import Endpoint
 from logcluster.model.tls import Tls
+from logcluster.node.metrics.catalogue import CATALOGUE
+from logcluster.node.metrics.exposition import Sink
+from logcluster.node.metrics.node_sources import tls_source
 from logcluster.rpc.grpc_carrier import build_grpc_server, grpc_channel
 from logcluster.rpc.grpc_certificate import TICKET_LIFETIME_MS
 from logcluster.rpc.lane.channel import LaneChannel

@@ -2,8 +2,8 @@
 
 import pytest
 
-from logcluster.api.kafka.codec.frames import SIZE, SPACE_SIZE_BYTES, FrameReader
 from logcluster.model.limits import MIB
+from logcluster.protocols.kafka.codec.frames import SIZE, SPACE_SIZE_BYTES, FrameReader
 from logcluster.rpc.lane.frames import FRAME_HEADER, FrameDecoder
 
 PAYLOAD = bytes(range(256)) * (9 * MIB // 256)

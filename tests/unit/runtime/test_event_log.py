@@ -7,7 +7,7 @@ import logging
 
 import pytest
 
-from logcluster.observability import logs
+from logcluster.runtime import logs
 from logcluster.runtime.event_log import FEW, Event, get_logger
 
 log = get_logger("tested")

@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
-from logcluster.node import program
+from logcluster.cli.serve import program
 from logcluster.runtime import old_garbage
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.api.connections.slots import Slots
 from logcluster.config import load
 from logcluster.config.dynamic import with_values
 from logcluster.config.node import NodeConfig
 from logcluster.core.rights.shared_connections import SharedConnections
+from logcluster.protocols.connections.slots import Slots
 from logcluster.rpc.lane.connection_slots import ConnectionSlots
 from logcluster.runtime.open_files import divide_open_files, warn_of_shortage
 from logcluster.storage import kv_store

@@ -12,7 +12,7 @@ from types import FunctionType, SimpleNamespace
 import pytest
 import uvloop
 
-from logcluster.metrics.event_loop import EventLoopWatch
+from logcluster.node.metrics.event_loop import EventLoopWatch
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.event_loop import PatientSelector, WatchedEventLoop
 from logcluster.runtime.loop_work import IDLE_TICK_S

@@ -6,7 +6,7 @@ import pytest
 from support.broker.coordinator_bench import in_virtual_time
 
 from logcluster.runtime.timeouts import SCAN_PAUSE_MS, Timeouts
-from logcluster.sim.clock import SimulatedClock
+from logcluster_sim.clock import SimulatedClock
 
 
 def create():

@@ -34,11 +34,11 @@ from logcluster.model.internal_topics import SCHEDULE_TOPIC
 from logcluster.record.batch import decode_records, validate_batch
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.clock import SimulatedClock
 from logcluster.storage.kv_store import MemoryKeyValueStore
 from logcluster.storage.shard_store import ShardStore
 from logcluster.wire.gen.logcluster.v1 import record_pb2
 from logcluster.wire.schedule_records import ScheduleRecordCodec
+from logcluster_sim.clock import SimulatedClock
 
 TIMERS = TopicId(b"_" * 16)
 JOBS = TopicId(b"j" * 16)

@@ -4,7 +4,7 @@ import pytest
 
 from chaos.workloads.recurring_check import problems_of
 from logcluster.client.schedules.recurring import RecurringSchedule
-from logcluster.sim.workload.recurring import STEADY, Recurrences
+from logcluster_sim.workload.recurring import STEADY, Recurrences
 
 
 def simulated_findings(written_s, fired_count):

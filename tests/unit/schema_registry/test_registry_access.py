@@ -15,7 +15,7 @@ from logcluster.model.errors import AuthenticationFailed, BrokerNotAvailable
 from logcluster.model.rights import AclOperation
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.fan_out import together
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.world import World, WorldOptions
 
 DESCRIBE, WRITE = AclOperation.DESCRIBE, AclOperation.WRITE
 

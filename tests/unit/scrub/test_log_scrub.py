@@ -9,10 +9,10 @@ import pytest
 from support.broker.stored_logs import BATCH_SIZE_BYTES, append, open_directory, segment_path
 
 from logcluster.core.compaction.plan import CompactionPolicy
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.compaction import Turn
 from logcluster.storage.scrub.direct_read import open_direct
 from logcluster.storage.scrub.log_scrub import STEP_SIZE_BYTES, LogScrub
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 
 class Scene:

@@ -10,8 +10,8 @@ from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import CorruptLog
 from logcluster.model.ids import TopicId
 from logcluster.model.rebuilds import EPOCHS_PER_REBUILD
-from logcluster.sim.faults.disk_map import DiskMap
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.faults.disk_map import DiskMap
+from logcluster_sim.world import World, WorldOptions
 
 RECORD_COUNT = 10
 RECORD_BYTES = 100_000

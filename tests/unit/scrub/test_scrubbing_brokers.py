@@ -7,9 +7,9 @@ import pytest
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.core.replication.scrub_repair import RepairObstacle, isr_obstacle, peer_obstacle
 from logcluster.model.ids import TopicId
-from logcluster.node.scrub import Scrub
-from logcluster.sim.faults.disk_map import DiskMap
-from logcluster.sim.world import World, WorldOptions
+from logcluster.node.components.scrub import Scrub
+from logcluster_sim.faults.disk_map import DiskMap
+from logcluster_sim.world import World, WorldOptions
 
 RATE = 65_536
 

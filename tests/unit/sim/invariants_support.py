@@ -15,14 +15,14 @@ from logcluster.core.raft.state import ReplicaState
 from logcluster.core.replication.in_sync import LeaderSettings
 from logcluster.core.replication.leader import LeaderState
 from logcluster.model.errors import LogClusterError
-from logcluster.node import Node
-from logcluster.sim.disk import _FileNode
-from logcluster.sim.invariants import Invariants
-from logcluster.sim.invariants.history import Copy, PartitionHistory
-from logcluster.sim.invariants.view import PartitionKey, _find, hosted_partitions, raft_state
-from logcluster.sim.simulated_node import SimulatedNode
-from logcluster.sim.world import World, WorldOptions
+from logcluster.node.node import Node
+from logcluster.testing.simulated_disk import _FileNode
 from logcluster.wire.records import encode_batch
+from logcluster_sim.invariants import Invariants
+from logcluster_sim.invariants.history import Copy, PartitionHistory
+from logcluster_sim.invariants.view import PartitionKey, _find, hosted_partitions, raft_state
+from logcluster_sim.simulated_node import SimulatedNode
+from logcluster_sim.world import World, WorldOptions
 
 Act = Callable[["Scene"], Coroutine[Any, Any, None]]
 SETTINGS = {"broker.replica_lag_time_max_ms": 1_000}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from logcluster.sim.faults.allowed_damage import AllowedDamage, Damage, DamageClass
+from logcluster_sim.faults.allowed_damage import AllowedDamage, Damage, DamageClass
 
 COSTS_A_COPY = [DamageClass.BATCHES, DamageClass.CHECKPOINT, DamageClass.SYNC_FAILED, DamageClass.DISK_LOST]
 

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from logcluster.sim.campaign import CampaignFailed, Job, JobList, Outcome, WorkerPool
+from logcluster_sim.campaign import CampaignFailed, Job, JobList, Outcome, WorkerPool
 
 pytestmark = pytest.mark.medium
 
 FAKE_WORKER = """
 import asyncio, itertools, os, signal, threading, time
-from logcluster.sim.crash_points.branching import Branches
-from logcluster.sim.worker import serve
+from logcluster_sim.crash_points.branching import Branches
+from logcluster_sim.worker import serve
 
 def work(duration_s):
     end = time.monotonic() + duration_s
@@ -135,7 +135,7 @@ def test_each_job_has_the_whole_cpu_time(worker: list[str]) -> None:
 
 
 def test_worker_that_blocks_is_ended_and_says_where_it_was(worker: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.sim.campaign.GRACE_MS", 60_000)  # It ends by itself, however slow the machine is.
+    monkeypatch.setattr("logcluster_sim.campaign.GRACE_MS", 60_000)  # It ends by itself, however slow the machine is.
     (outcome,) = run_all(worker, seeds(range(1, 2), _1="deadlocks"), stall_ms_max=1_000)
 
     assert "no progress for 1 s" in outcome.trouble
@@ -146,8 +146,8 @@ def test_worker_that_blocks_is_ended_and_says_where_it_was(worker: list[str], mo
 def test_job_that_makes_progress_outlasts_the_stall_limit(
     worker: list[str], monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
-    monkeypatch.setattr("logcluster.sim.campaign.GRACE_MS", 0)
-    monkeypatch.setattr("logcluster.sim.campaign.TICK_MS", 20)
+    monkeypatch.setattr("logcluster_sim.campaign.GRACE_MS", 0)
+    monkeypatch.setattr("logcluster_sim.campaign.TICK_MS", 20)
     (outcome,) = run_all(worker, seeds(range(1, 2), _1=how), stall_ms_max=2_000)
 
     assert outcome.trouble == ""
@@ -155,15 +155,15 @@ def test_job_that_makes_progress_outlasts_the_stall_limit(
 
 
 def test_worker_that_stands_still_is_killed_from_outside(worker: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.sim.campaign.GRACE_MS", 0)
-    monkeypatch.setattr("logcluster.sim.campaign.TICK_MS", 20)
+    monkeypatch.setattr("logcluster_sim.campaign.GRACE_MS", 0)
+    monkeypatch.setattr("logcluster_sim.campaign.TICK_MS", 20)
     (outcome,) = run_all(worker, seeds(range(1, 2), _1="stops"), stall_ms_max=300)
 
     assert "no progress for 0.3 s" in outcome.report().findings[0].detail
 
 
 def test_the_time_of_a_job_begins_when_its_worker_has_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.sim.campaign.GRACE_MS", 0)
+    monkeypatch.setattr("logcluster_sim.campaign.GRACE_MS", 0)
     script = tmp_path / "slow_start.py"
     script.write_text("import time\ntime.sleep(3)\n" + FAKE_WORKER)
 

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Generator
 from typing import Any
 
-from logcluster.sim.event_loop import close_task
+from logcluster_sim.event_loop import close_task
 
 
 class Pause:

@@ -15,21 +15,21 @@ from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.record.batch import BatchHeader, read_header, stamp
 from logcluster.record.builder import build_batch
-from logcluster.sim.cores.log_view import LogView, value_of
-from logcluster.sim.cores.process_loop import ProcessDisk, ProcessLoop
-from logcluster.sim.cores.raft_checks import RaftChecks, encode_state
-from logcluster.sim.cores.raft_disk import RaftDisk
-from logcluster.sim.cores.raft_member import RaftMember
-from logcluster.sim.cores.replication_options import ReplicationOptions
-from logcluster.sim.cores.replication_world import ReplicationWorld
-from logcluster.sim.cores.result import RunRecorder
-from logcluster.sim.cores.schedule import Schedule
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
+from logcluster_sim.cores.log_view import LogView, value_of
+from logcluster_sim.cores.process_loop import ProcessDisk, ProcessLoop
+from logcluster_sim.cores.raft_checks import RaftChecks, encode_state
+from logcluster_sim.cores.raft_disk import RaftDisk
+from logcluster_sim.cores.raft_member import RaftMember
+from logcluster_sim.cores.replication_options import ReplicationOptions
+from logcluster_sim.cores.replication_world import ReplicationWorld
+from logcluster_sim.cores.result import RunRecorder
+from logcluster_sim.cores.schedule import Schedule
 
 
 def entry(index: int, term: int = 1, payload: bytes = b"x") -> Entry:

@@ -11,15 +11,15 @@ from logcluster.record.batch import stamp
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
 from logcluster.record.header import check_crc, read_header
-from logcluster.sim.disk import SimulatedDisk
-from logcluster.sim.faults import damage
-from logcluster.sim.faults.allowed_damage import DamagedBytes
-from logcluster.sim.faults.damage import NothingToDamage
-from logcluster.sim.faults.disk_map import DiskMap
-from logcluster.sim.faults.kinds import DERIVED_FILES
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_manager import LogManager
+from logcluster.testing.simulated_disk import SimulatedDisk
+from logcluster_sim.faults import damage
+from logcluster_sim.faults.allowed_damage import DamagedBytes
+from logcluster_sim.faults.damage import NothingToDamage
+from logcluster_sim.faults.disk_map import DiskMap
+from logcluster_sim.faults.kinds import DERIVED_FILES
 
 CONFIG = LogConfig(segment_bytes=3_000, preallocate_bytes_min=1_024)
 

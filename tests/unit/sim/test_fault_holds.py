@@ -6,11 +6,11 @@ import pytest
 
 from logcluster.runtime import failpoints
 from logcluster.runtime.failpoints import CrashNow, failpoint
-from logcluster.sim.event_loop import CURRENT_PROCESS, Schedulable
-from logcluster.sim.faults.failpoint_arms import Arm, FailpointArms
-from logcluster.sim.faults.holds import LinkHolds, LinkTrouble, NodeHolds
-from logcluster.sim.loopback import LoopbackNetwork
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.event_loop import CURRENT_PROCESS, Schedulable
+from logcluster_sim.faults.failpoint_arms import Arm, FailpointArms
+from logcluster_sim.faults.holds import LinkHolds, LinkTrouble, NodeHolds
+from logcluster_sim.loopback import LoopbackNetwork
+from logcluster_sim.world import World, WorldOptions
 
 CUT = LinkTrouble(is_cut=True)
 

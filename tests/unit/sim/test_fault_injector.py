@@ -9,12 +9,12 @@ import pytest
 from logcluster.client.client import Client
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import LogClusterError
-from logcluster.sim.faults.allowed_damage import AllowedDamage, DamageClass
-from logcluster.sim.faults.injector import ACTIONS, Injector
-from logcluster.sim.faults.kinds import KINDS, FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.timeline import TimelineEntry
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.faults.allowed_damage import AllowedDamage, DamageClass
+from logcluster_sim.faults.injector import ACTIONS, Injector
+from logcluster_sim.faults.kinds import KINDS, FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.timeline import TimelineEntry
+from logcluster_sim.world import World, WorldOptions
 
 pytestmark = pytest.mark.medium
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from logcluster.sim.faults.kinds import KINDS, ArgumentSpec, FaultKind
-from logcluster.sim.faults.plan import Fault, InvalidPlan, Plan, Window
-from logcluster.sim.faults.swarm import draw_plan
+from logcluster_sim.faults.kinds import KINDS, ArgumentSpec, FaultKind
+from logcluster_sim.faults.plan import Fault, InvalidPlan, Plan, Window
+from logcluster_sim.faults.swarm import draw_plan
 
 CRASH = Fault(100, FaultKind.CRASH, ("leader:orders-0",), {}, 500, number=3)
 SKEW = Fault(40, FaultKind.CLOCK_SKEW, ("random:2",), {"skew_ms": -70}, 200, number=1)

@@ -7,7 +7,7 @@ import pytest
 
 from logcluster.core.metadata.registrations import PartitionRegistration
 from logcluster.model.ids import TopicId
-from logcluster.sim.faults.selectors import InvalidSelector, TargetMissing, check_selector, resolve
+from logcluster_sim.faults.selectors import InvalidSelector, TargetMissing, check_selector, resolve
 
 
 def partition(leader_id: int | None, in_sync: tuple[int, ...]) -> PartitionRegistration:

@@ -6,12 +6,12 @@ from collections import Counter
 import pytest
 
 from logcluster.runtime.failpoints import FAILPOINTS
-from logcluster.sim.faults.exhaustion import with_exhaustion
-from logcluster.sim.faults.kinds import KINDS, FaultGroup, FaultKind
-from logcluster.sim.faults.old_copies import with_old_copies
-from logcluster.sim.faults.plan import Plan
-from logcluster.sim.faults.sequences import SEQUENCES
-from logcluster.sim.faults.swarm import ON_REQUEST, RECIPES, draw_plan, log_uniform
+from logcluster_sim.faults.exhaustion import with_exhaustion
+from logcluster_sim.faults.kinds import KINDS, FaultGroup, FaultKind
+from logcluster_sim.faults.old_copies import with_old_copies
+from logcluster_sim.faults.plan import Plan
+from logcluster_sim.faults.sequences import SEQUENCES
+from logcluster_sim.faults.swarm import ON_REQUEST, RECIPES, draw_plan, log_uniform
 
 PLANS = [draw_plan(random.Random(seed), brokers=3, duration_ms=8_000) for seed in range(400)]
 

@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any, cast
 
-from logcluster.sim.workload.final import ProbingActor
+from logcluster_sim.workload.final import ProbingActor
 
 
 async def test_nobody_waits_for_a_topic_that_is_deleted_before_the_probe_begins() -> None:

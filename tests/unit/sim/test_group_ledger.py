@@ -8,7 +8,7 @@ from typing import Any, cast
 import pytest
 
 from logcluster.client.records import ConsumerRecord
-from logcluster.sim.workload.group_ledger import GroupLedger
+from logcluster_sim.workload.group_ledger import GroupLedger
 
 
 class Group:

@@ -8,9 +8,9 @@ import pytest
 from invariants_support import Scene, play
 
 from logcluster.runtime.build import PURE, running_build
-from logcluster.sim.invariants import Invariants, assignments
-from logcluster.sim.run import RunOptions, run_seed
-from logcluster.sim.tiering.invariants import RemoteLogs
+from logcluster_sim.invariants import Invariants, assignments
+from logcluster_sim.run import RunOptions, run_seed
+from logcluster_sim.tiering.invariants import RemoteLogs
 
 pytestmark = pytest.mark.skipif(running_build() != PURE, reason="the compiled build compares every replica")
 

@@ -25,11 +25,11 @@ from logcluster.core.raft.messages import HardState, VoterId
 from logcluster.core.raft.roles import Leader
 from logcluster.model.errors import CorruptLog
 from logcluster.model.rights import Acl, AclOperation, ResourceType, User
-from logcluster.sim.invariants import INVARIANTS
-from logcluster.sim.invariants.metadata import Metadata
-from logcluster.sim.invariants.view import active_term_of, hosted_partitions
-from logcluster.sim.simulated_node import SimulatedNode
 from logcluster.storage.raft_store import RaftStore
+from logcluster_sim.invariants import INVARIANTS
+from logcluster_sim.invariants.metadata import Metadata
+from logcluster_sim.invariants.view import active_term_of, hosted_partitions
+from logcluster_sim.simulated_node import SimulatedNode
 
 pytestmark = pytest.mark.medium
 

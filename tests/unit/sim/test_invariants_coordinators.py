@@ -9,8 +9,8 @@ from invariants_support import Scene, play
 
 from logcluster.broker.coordinators.shard import Shard
 from logcluster.model.ids import TopicPartition
-from logcluster.node.groups import Groups
-from logcluster.sim.invariants.coordinators import Coordinators
+from logcluster.node.components.groups import Groups
+from logcluster_sim.invariants.coordinators import Coordinators
 
 
 async def commit(scene: Scene) -> None:

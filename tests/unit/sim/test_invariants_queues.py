@@ -7,7 +7,7 @@ from typing import Any
 from invariants_support import Scene, found
 
 from logcluster.client.client import Client
-from logcluster.node.queues import Queues
+from logcluster.node.components.queues import Queues
 
 
 async def work(scene: Scene) -> Any:

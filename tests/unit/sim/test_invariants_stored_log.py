@@ -7,13 +7,13 @@ import random
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
-from logcluster.sim.disk import SimulatedDisk
-from logcluster.sim.invariants.stored_log import StoredLogWalk
 from logcluster.storage.checkpoints import PartitionMetadata
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.recovery import RecoveryContext
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk
+from logcluster_sim.invariants.stored_log import StoredLogWalk
 
 
 def make_log(disk: SimulatedDisk, *, segment_bytes: int = 1 << 20) -> PartitionLog:

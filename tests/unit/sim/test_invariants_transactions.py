@@ -7,11 +7,11 @@ from typing import Any
 from invariants_support import Scene, found
 
 from logcluster.client.client import Client
-from logcluster.node.transactions import Transactions
+from logcluster.node.components.transactions import Transactions
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlType, build_control_batch, read_marker
 from logcluster.record.header import read_header
-from logcluster.sim.invariants.history import TransactionShadow
+from logcluster_sim.invariants.history import TransactionShadow
 
 
 async def begin(scene: Scene) -> None:

@@ -8,9 +8,9 @@ import pytest
 from invariants_support import Scene, found, play
 
 from logcluster.model.errors import LogClusterError
-from logcluster.sim.invariants import Invariants
-from logcluster.sim.invariants.view import hosted_partitions
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.invariants import Invariants
+from logcluster_sim.invariants.view import hosted_partitions
+from logcluster_sim.world import World, WorldOptions
 
 
 async def trouble(scene: Scene, rng: random.Random, rounds: int) -> None:

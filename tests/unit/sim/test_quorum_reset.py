@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from logcluster.sim.ablations.marks import disabled
-from logcluster.sim.faults.kinds import FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.findings import Finding
-from logcluster.sim.invariants import Invariants
-from logcluster.sim.invariants.view import raft_state
-from logcluster.sim.log_capture import captured
-from logcluster.sim.run import RunOptions, run_seed
-from logcluster.sim.simulated_node import SimulatedNode
-from logcluster.sim.world import World
+from logcluster_sim.ablations.marks import disabled
+from logcluster_sim.faults.kinds import FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.findings import Finding
+from logcluster_sim.invariants import Invariants
+from logcluster_sim.invariants.view import raft_state
+from logcluster_sim.log_capture import captured
+from logcluster_sim.run import RunOptions, run_seed
+from logcluster_sim.simulated_node import SimulatedNode
+from logcluster_sim.world import World
 
 LONG_MS = 6_000
 """Ten election timeouts."""

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from logcluster.sim.campaign import Job, Outcome, WorkerPool
-from logcluster.sim.regressions import Regression, load_regressions, run_regressions
-from logcluster.sim.regressions.regressions import DIRECTORY
-from logcluster.sim.report import read_replay
+from logcluster_sim.campaign import Job, Outcome, WorkerPool
+from logcluster_sim.regressions import Regression, load_regressions, run_regressions
+from logcluster_sim.regressions.regressions import DIRECTORY
+from logcluster_sim.report import read_replay
 
 pytestmark = pytest.mark.medium
 

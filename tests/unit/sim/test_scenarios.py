@@ -7,15 +7,15 @@ from dataclasses import replace
 
 import pytest
 
-from logcluster.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
-from logcluster.sim.backup.workload import ANOMALIES as BACKUP_ANOMALIES
-from logcluster.sim.invariants import INVARIANTS
-from logcluster.sim.scenarios import OFF_SCRIPT, SCENARIOS, Scenario
-from logcluster.sim.scenarios.power import Loss
-from logcluster.sim.scenarios.stage import OffScript, Stage, StageOptions
-from logcluster.sim.standby.book import ANOMALIES as COPY_ANOMALIES
-from logcluster.sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
-from logcluster.sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
+from logcluster_sim.backup.workload import ANOMALIES as BACKUP_ANOMALIES
+from logcluster_sim.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
+from logcluster_sim.invariants import INVARIANTS
+from logcluster_sim.scenarios import OFF_SCRIPT, SCENARIOS, Scenario
+from logcluster_sim.scenarios.power import Loss
+from logcluster_sim.scenarios.stage import OffScript, Stage, StageOptions
+from logcluster_sim.standby.book import ANOMALIES as COPY_ANOMALIES
+from logcluster_sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
+from logcluster_sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
@@ -230,7 +230,7 @@ def test_a_settings_key_of_the_options_counts() -> None:
 
 
 def test_every_expected_name_can_be_found() -> None:
-    from logcluster.check.checker import rules
+    from logcluster_sim.check.checker import rules
 
     of_stage = {
         "broker-locked-out",

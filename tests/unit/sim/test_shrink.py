@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from logcluster.sim.faults.kinds import FaultKind
-from logcluster.sim.faults.plan import Fault, Plan
-from logcluster.sim.faults.swarm import draw_plan
-from logcluster.sim.shrink import ShrinkProgress, shrink
+from logcluster_sim.faults.kinds import FaultKind
+from logcluster_sim.faults.plan import Fault, Plan
+from logcluster_sim.faults.swarm import draw_plan
+from logcluster_sim.shrink import ShrinkProgress, shrink
 
 
 def crash(number: int, *, duration_ms: int = 400, targets: tuple[str, ...] = ("all",)) -> Fault:

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from logcluster.sim.faults.plan import Plan
-from logcluster.sim.findings import Finding
-from logcluster.sim.report import (
+from logcluster_sim.faults.plan import Plan
+from logcluster_sim.findings import Finding
+from logcluster_sim.report import (
     TimelineLine,
     add_statistics,
     crashed,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from logcluster.model.errors import RemoteStorageUnavailable
-from logcluster.sim.tiering.store import LATE_MS_MAX, Bucket, Outage, StoreClient
-from logcluster.sim.world import World
+from logcluster_sim.tiering.store import LATE_MS_MAX, Bucket, Outage, StoreClient
+from logcluster_sim.world import World
 
 DATA = b"0123456789"
 NAMES = [f"a/b/{number}" for number in range(10)]

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from logcluster.sim.disk import SECTOR_SIZE_BYTES, SimulatedDisk
+from logcluster.testing.simulated_disk import SECTOR_SIZE_BYTES, SimulatedDisk
 
 
 def write(disk: SimulatedDisk, path: str, data: bytes, *, sync: bool) -> None:

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from logcluster.sim.clock import sleep
-from logcluster.sim.event_loop import (
+from logcluster_sim.clock import sleep
+from logcluster_sim.event_loop import (
     CURRENT_PROCESS,
     Schedulable,
     SimulatedEventLoop,

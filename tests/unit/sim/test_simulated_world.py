@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from logcluster.sim.world import World
+from logcluster_sim.world import World
 
 
 def test_a_client_that_is_opened_in_a_generator_at_the_end_leaves_no_error_behind(

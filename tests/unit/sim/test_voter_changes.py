@@ -10,14 +10,14 @@ import pytest
 from logcluster.client.client import Client
 from logcluster.core.raft.messages import NO_DIRECTORY
 from logcluster.model.errors import InvalidRequest, NotFound
-from logcluster.sim.faults.cluster_view import ClusterView
-from logcluster.sim.findings import Finding
-from logcluster.sim.invariants import Invariants
-from logcluster.sim.log_capture import captured
-from logcluster.sim.simulated_node import DiskCopy, SimulatedNode
-from logcluster.sim.world import World, WorldOptions
 from logcluster.storage.checkpoints import IDENTITY_FILES
 from logcluster.storage.raft_store import RaftStore
+from logcluster_sim.faults.cluster_view import ClusterView
+from logcluster_sim.findings import Finding
+from logcluster_sim.invariants import Invariants
+from logcluster_sim.log_capture import captured
+from logcluster_sim.simulated_node import DiskCopy, SimulatedNode
+from logcluster_sim.world import World, WorldOptions
 
 Main = Callable[[World], Coroutine[Any, Any, None]]
 

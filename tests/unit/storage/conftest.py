@@ -13,10 +13,10 @@ from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.record.batch import stamp
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_manager import LogManager
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 PARTITION = TopicPartition("orders", 3)
 TOPIC_ID = TopicId(b"t" * 16)

@@ -14,9 +14,9 @@ import pytest
 from support.open_gaps import open_gaps
 
 from logcluster.model.errors import CorruptLog, StorageFailure
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 HEADER_BYTES = 27
 """Base offset 8, length 4, leader epoch 4, magic 1, checksum 4, attributes 2, last offset delta 4."""

@@ -3,7 +3,7 @@
 import pytest
 
 from logcluster.model.ids import TopicPartition
-from logcluster.sim.awkward_names import AWKWARD_NAMES
+from logcluster_sim.awkward_names import AWKWARD_NAMES
 from tests.unit.storage.conftest import KEY, TOPIC_ID, make_batch
 
 ID = TOPIC_ID.hex()

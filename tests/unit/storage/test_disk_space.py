@@ -3,8 +3,8 @@
 import pytest
 
 from logcluster.model.disk_space_level import DiskSpaceLevel
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.disk_space import RESERVE_BYTES_MAX, DiskSpace
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 RESERVE = 8_000
 DISK = 64_000

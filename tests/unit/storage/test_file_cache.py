@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage import log_flush
 from logcluster.storage.exhaustion import is_exhausted
 from logcluster.storage.file_cache import SPARES, FileCache, sync_together
 from logcluster.storage.posix_filesystem import PosixFilesystem
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux pins files")
 

@@ -17,14 +17,14 @@ from logcluster.model.ids import TopicPartition
 from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
 from logcluster.runtime.failpoints import CrashNow
-from logcluster.sim.disk import SimulatedFile
-from logcluster.sim.invariants.stored_log import StoredLogWalk
 from logcluster.storage.checkpoints import PARTITION_METADATA_FILE, read_checked
 from logcluster.storage.compaction import Turn
 from logcluster.storage.inspection.files import read_file
 from logcluster.storage.inspection.replayed_files import ReplayedFiles
 from logcluster.storage.journal.layout import read_entries, salt_of
 from logcluster.storage.log_flush import run_batched
+from logcluster.testing.simulated_disk import SimulatedFile
+from logcluster_sim.invariants.stored_log import StoredLogWalk
 
 JOURNAL = "/data/journal"
 

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from logcluster.record.reference import ReferenceBatch, ReferenceRecord, encode_batch
 from logcluster.record.timestamps import NO_TIMESTAMP
 from logcluster.storage.append_times_file import APPEND_TIMES_FILE, entry_of
 from logcluster.storage.log_config import LogConfig
+from logcluster_sim.reference_batches import ReferenceBatch, ReferenceRecord, encode_batch
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS

@@ -9,10 +9,10 @@ import pytest
 
 from logcluster.model.errors import CorruptLog, InconsistentClusterId, StorageFailure
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage import log_manager
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.posix_filesystem import PosixFilesystem
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 
 def test_identity_is_made_once_and_kept(storage: Any) -> None:

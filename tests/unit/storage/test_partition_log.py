@@ -8,9 +8,9 @@ import pytest
 from logcluster.model.errors import CorruptLog, OffsetOutOfRange, ShuttingDown, StorageFailure
 from logcluster.model.ids import TopicPartition
 from logcluster.model.invariants import InvariantViolation
-from logcluster.sim.disk import SimulatedFile
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.tail_cache import GENERATIONS, LogTail, TailCache
+from logcluster.testing.simulated_disk import SimulatedFile
 
 
 def test_partition_without_data_takes_nothing_on_disk(storage: Any) -> None:

@@ -16,12 +16,12 @@ from logcluster.record.batch import decode_records, stamp
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
 from logcluster.runtime.failpoints import FAILPOINTS, CrashNow, install, takes_errors
-from logcluster.sim.disk import SimulatedDisk, SimulatedFile
 from logcluster.storage.compaction import Turn
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_config import LogConfig
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.tail_cache import TailCache
+from logcluster.testing.simulated_disk import SimulatedDisk, SimulatedFile
 
 SITES = [name for name in FAILPOINTS if takes_errors(name)]
 CONFIG = LogConfig(segment_bytes=700, index_interval_bytes=200, preallocate_bytes_min=256, preallocate_bytes_max=1024)

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from logcluster.sim.disk import SimulatedFile
 from logcluster.storage.log_config import LogConfig
+from logcluster.testing.simulated_disk import SimulatedFile
 
 WANTED = 100_000
 

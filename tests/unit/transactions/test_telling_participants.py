@@ -33,7 +33,7 @@ from logcluster.model.queues import QueuePartitionKey
 from logcluster.model.transactions import Outcome, TransactionIdentity
 from logcluster.runtime.event_log import Event
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.clock import SimulatedClock
+from logcluster_sim.clock import SimulatedClock
 
 SHARD = TopicPartition("__transaction_state", 0)
 

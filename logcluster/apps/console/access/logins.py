@@ -25,7 +25,7 @@ from logcluster.model.printable import printable
 
 if TYPE_CHECKING:
     from logcluster.apps.console.options import ConsoleOptions
-    from logcluster.overview.history import History
+    from logcluster.apps.overview.history import History
     from logcluster.runtime.clock import Clock
     from logcluster.runtime.entropy import Entropy
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, Self
 
 from logcluster.apps.console.records.decoding import PageDecoder
+from logcluster.apps.overview.monitor import Monitor
 from logcluster.model.errors import (
     AuthenticationFailed,
     ClusterAuthorizationFailed,
@@ -15,14 +16,13 @@ from logcluster.model.errors import (
 )
 from logcluster.model.principals import acl_principal_key
 from logcluster.model.rights import ANY, CLUSTER_NAME, EVERYBODY, ROLE, USER, AclOperation, Permission, ResourceType
-from logcluster.overview.monitor import Monitor
 from logcluster.runtime.fan_out import fan_out
 from logcluster.runtime.scope import TaskScope
 
 if TYPE_CHECKING:
+    from logcluster.apps.overview.node_pages import NodePages
     from logcluster.client.admin.rights import CallerFacts
     from logcluster.client.client import Client
-    from logcluster.overview.node_pages import NodePages
     from logcluster.runtime.clock import Clock
 
 VERIFY_INTERVAL_MS: Final = 1_000

@@ -9,8 +9,8 @@ from starlette.responses import Response
 
 from logcluster.apps.console.management.call import Call, hidden, node_name, respond
 from logcluster.apps.console.routing import Routes
+from logcluster.apps.overview.cluster_checks import VOTER_SILENCE_MS_MAX
 from logcluster.model.errors import BrokerNotAvailable
-from logcluster.overview.cluster_checks import VOTER_SILENCE_MS_MAX
 
 if TYPE_CHECKING:
     from logcluster.client.metadata_cache import BrokerFacts

@@ -10,18 +10,18 @@ from logcluster.apps.console.fields import InvalidInput
 from logcluster.apps.console.pages.findings import health_of
 from logcluster.apps.console.paging import Page, page_of
 from logcluster.apps.console.routing import Routes
-from logcluster.overview.balance_checks import balance
-from logcluster.overview.cluster_checks import names
-from logcluster.overview.steps import each_topic, with_pauses
+from logcluster.apps.overview.balance_checks import balance
+from logcluster.apps.overview.cluster_checks import names
+from logcluster.apps.overview.steps import each_topic, with_pauses
 
 if TYPE_CHECKING:
     from starlette.responses import Response
 
     from logcluster.apps.console.context import Context
+    from logcluster.apps.overview.monitor import Observation
+    from logcluster.apps.overview.rows import BrokerRow
     from logcluster.client.admin.moves import MoveFacts
     from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
-    from logcluster.overview.monitor import Observation
-    from logcluster.overview.rows import BrokerRow
 
 MOVES_PER_PAGE: Final = 20
 STATUS_TIMEOUT_MS: Final = 1_000

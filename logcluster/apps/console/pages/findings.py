@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from logcluster.apps.console.formats import span
 from logcluster.apps.console.pages.groups.labels import is_stuck
+from logcluster.apps.overview.cluster_checks import NOT_CHECKED, Check, Status, names
+from logcluster.apps.overview.health import is_problem, summary
 from logcluster.model.text import count_text
-from logcluster.overview.cluster_checks import NOT_CHECKED, Check, Status, names
-from logcluster.overview.health import is_problem, summary
 
 if TYPE_CHECKING:
-    from logcluster.overview.rows import TopicRow, View
+    from logcluster.apps.overview.rows import TopicRow, View
 
 _TITLES: Final = {
     "cluster-reachable": "The cluster is not responding",

@@ -10,14 +10,14 @@ from logcluster.apps.console.pages.findings import health_of
 from logcluster.apps.console.pages.groups.labels import trend_badge
 from logcluster.apps.console.pages.standby import standby_checks
 from logcluster.apps.console.routing import Routes
+from logcluster.apps.overview.refresh import is_denial
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview.refresh import is_denial
 
 if TYPE_CHECKING:
     from starlette.responses import Response
 
     from logcluster.apps.console.context import Context
-    from logcluster.overview.rows import QueueRow, View
+    from logcluster.apps.overview.rows import QueueRow, View
 
 ROWS_MAX: Final = 5
 

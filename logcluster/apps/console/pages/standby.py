@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from logcluster.apps.console.routing import Routes
+from logcluster.apps.overview.cluster_checks import Check, not_checked
 from logcluster.apps.standby import read_status
 from logcluster.apps.standby.checking import CHECK_NAME, check_standby
-from logcluster.overview.cluster_checks import Check, not_checked
 
 if TYPE_CHECKING:
     from starlette.responses import Response
 
     from logcluster.apps.console.context import Context, Outcome
+    from logcluster.apps.overview.rows import View
     from logcluster.apps.standby.values import Status
-    from logcluster.overview.rows import View
 
 TOPICS_SHOWN: Final = 50
 _TONES: Final = {"following": "ok", "promoted": "ok", "stalled": "warning", "stopped": "danger", "diverged": "danger"}

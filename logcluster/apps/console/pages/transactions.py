@@ -11,6 +11,7 @@ from logcluster.apps.console.context import Context, Outcome
 from logcluster.apps.console.fields import InvalidInput
 from logcluster.apps.console.paging import page_of
 from logcluster.apps.console.routing import Routes
+from logcluster.apps.overview.coordinators import offline_coordinators
 from logcluster.client.admin.transactions import TransactionFacts, TransactionListing
 from logcluster.model.errors import (
     GroupAuthorizationFailed,
@@ -18,7 +19,6 @@ from logcluster.model.errors import (
     TransactionalIdAuthorizationFailed,
 )
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview.coordinators import offline_coordinators
 from logcluster.runtime.fan_out import fan_out
 
 OPEN_STATES: Final = ("ongoing", "committing", "aborting")

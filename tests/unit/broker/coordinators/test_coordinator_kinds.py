@@ -16,9 +16,9 @@ from logcluster.broker.coordinators.listeners import Listener, ShardState
 from logcluster.broker.coordinators.requests import Handler
 from logcluster.core.coordinators.machine import Coordinator, Entity, RecordCodec, Result
 from logcluster.core.metadata.records import RemoveTopicRecord, TopicRecord
-from logcluster.metrics.group_sources import GroupChanges
 from logcluster.model.errors import InvalidRequest
 from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
+from logcluster.node.metrics.group_sources import GroupChanges
 
 MANUAL = Path(__file__).resolve().parents[4] / "docs" / "protocol" / "coordinators.md"
 SECOND_ID = TopicId(b"s" * 16)

@@ -19,9 +19,9 @@ from logcluster.model.probes import counting
 from logcluster.record.batch import stamp
 from logcluster.record.builder import build_batch
 from logcluster.record.control import ControlType, build_control_batch
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.disk_space import DiskSpace
 from logcluster.storage.shard_store import ShardPosition
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 OTHER = TopicIdPartition(TOPIC_ID, 7)
 ANEW = "coordinator.store.position_not_believed"

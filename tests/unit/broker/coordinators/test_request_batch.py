@@ -33,7 +33,7 @@ from logcluster.model.errors import (
 )
 from logcluster.model.internal_topics import BARRIER_KEY
 from logcluster.model.limits import COORDINATOR_BATCH_BYTES_MAX
-from logcluster.sim.clock import SimulatedClock
+from logcluster_sim.clock import SimulatedClock
 
 
 class Desk:

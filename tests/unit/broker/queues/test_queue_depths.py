@@ -12,7 +12,7 @@ from logcluster.broker.queues.group_queues import IDLE_MS
 from logcluster.broker.queues.supervision import deletion
 from logcluster.broker.queues.supervision.supervisors import Supervisors
 from logcluster.core.metadata.topic_config import TopicConfig
-from logcluster.metrics.queue_depths import QueueDepths
+from logcluster.node.metrics.queue_depths import QueueDepths
 
 
 class Sink:

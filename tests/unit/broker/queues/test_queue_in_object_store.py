@@ -21,9 +21,9 @@ from logcluster.broker.requests.fetch import FetchPartition
 from logcluster.broker.requests.typed_records import Unpacker
 from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.queues.deliveries import Settlement
-from logcluster.metrics.batch_times import BatchTimes, Unread
 from logcluster.model.errors import RemoteDataDamaged, RemoteStorageUnavailable
 from logcluster.model.tiering.remote_log import RemoteLog
+from logcluster.node.metrics.batch_times import BatchTimes, Unread
 from logcluster.record.batch import iterate_headers
 from logcluster.record.builder import build_batch
 from logcluster.record.dead_letters import read_history

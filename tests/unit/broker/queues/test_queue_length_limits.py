@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from logcluster.api.kafka.errors import POLICY_VIOLATION, error_code
 from logcluster.broker.queues.supervision.length_guard import LengthGuard, Measured
 from logcluster.core.queues import length_limits
 from logcluster.core.queues.deliveries import Settlement
@@ -15,6 +14,7 @@ from logcluster.core.queues.length_limits import EMPTY, Length, LengthLimits, Re
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.model.errors import LogClusterError, QueueFull
 from logcluster.model.queues import QueuePolicy, StoredQueue
+from logcluster.protocols.kafka.errors import POLICY_VIOLATION, error_code
 from logcluster.record.builder import build_batch
 from logcluster.record.compression import Compression
 from logcluster.record.header import read_header

@@ -10,7 +10,6 @@ from support.broker.coordinator_bench import TOPIC_ID, in_virtual_time
 from support.broker.queue_broker import QueueBroker, values_of_batches
 from support.broker.queue_requests import queue_requests
 
-from logcluster.api.queue_service import QueueServicer
 from logcluster.broker.requests.access import Access
 from logcluster.core.metadata.image import EMPTY
 from logcluster.model.caller import NOBODY
@@ -23,6 +22,7 @@ from logcluster.model.errors import (
     QueueSessionNotFound,
     UnknownTopicOrPartition,
 )
+from logcluster.protocols.grpc.queue_service import QueueServicer
 from logcluster.wire.gen.logcluster.v1 import data_pb2, queues_pb2 as pb, transactions_pb2
 
 CONTEXT: Any = SimpleNamespace(caller=NOBODY._replace(client_id="me"), time_remaining=lambda: 5.0)

@@ -18,8 +18,8 @@ import trustme
 from typer.testing import CliRunner
 
 from logcluster.cli.app import app
-from logcluster.devcluster.layout import free_ports
 from logcluster.runtime.entropy import SystemEntropy
+from logcluster.testing.devcluster.layout import free_ports
 
 Serve = Callable[..., None]
 

@@ -28,10 +28,10 @@ from logcluster.model.errors import (
 )
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.clock import SimulatedClock
-from logcluster.sim.event_loop import SimulatedEventLoop
 from logcluster.wire.gen.logcluster.v1 import groups_pb2 as pb
 from logcluster.wire.status import error_detail
+from logcluster_sim.clock import SimulatedClock
+from logcluster_sim.event_loop import SimulatedEventLoop
 
 FIRST, SECOND, OTHER = (
     AssignedPartition("t", b"t" * 16, 0),

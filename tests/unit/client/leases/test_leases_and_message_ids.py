@@ -13,7 +13,6 @@ from support.client.trace_reading import Spans
 from support.client.transaction_cluster import TransactionCluster
 from support.client.typed import Registry
 
-from logcluster.api.leases.service import LeaseServicer
 from logcluster.broker.leases.ports import LeasedRecord, StoredOnce
 from logcluster.broker.requests.access import Operation
 from logcluster.broker.requests.leases import LeaseRequests
@@ -23,6 +22,7 @@ from logcluster.model import errors
 from logcluster.model.caller import NOBODY
 from logcluster.model.header_names import MESSAGE_ID_HEADER
 from logcluster.model.limits import LEASE_MS_MAX
+from logcluster.protocols.grpc.lease_service import LeaseServicer
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.wire.gen.logcluster.v1 import leases_pb2 as pb
 

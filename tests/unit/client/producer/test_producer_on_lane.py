@@ -18,7 +18,7 @@ from logcluster.model.ids import Endpoint
 from logcluster.rpc.channels import ChannelPool
 from logcluster.rpc.lane.server import LaneServer
 from logcluster.runtime.clock import SystemClock
-from logcluster.sim.loopback import LoopbackNetwork
+from logcluster_sim.loopback import LoopbackNetwork
 
 
 class LaneWorld:

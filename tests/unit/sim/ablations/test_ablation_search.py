@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from logcluster.sim.ablation_search import AblationSearch, Target, markdown_table, with_known_catch
-from logcluster.sim.ablations import ABLATIONS
-from logcluster.sim.ablations.known_seeds import KNOWN_SEEDS
-from logcluster.sim.campaign import Job, Outcome
+from logcluster_sim.ablation_search import AblationSearch, Target, markdown_table, with_known_catch
+from logcluster_sim.ablations import ABLATIONS
+from logcluster_sim.ablations.known_seeds import KNOWN_SEEDS
+from logcluster_sim.campaign import Job, Outcome
 
 FSYNC = Target("fsync", "on disk before the ack", ("durability-gap", "lost-write"))
 CRC = Target("crc", "damage is noticed", ("corrupt-value",))

@@ -8,26 +8,26 @@ import re
 import pytest
 from directed_ablations import TESTS, directed_ablations
 
-from logcluster.check import checker
-from logcluster.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
-from logcluster.check.sqs_book import ANOMALIES as SQS_ANOMALIES
-from logcluster.sim import ablations
-from logcluster.sim.ablations import ABLATIONS, DORMANT, Ablation
-from logcluster.sim.ablations.marks import find_marks
-from logcluster.sim.ablations.profiles import PROFILES, draw_profile_plan
-from logcluster.sim.backup.workload import ANOMALIES as BACKUP_ANOMALIES
-from logcluster.sim.cores.raft_seeds import RAFT_ABLATIONS
-from logcluster.sim.cores.replication_ablations import MARKS, REPLICATION_ABLATIONS
-from logcluster.sim.faults.plan import Plan
-from logcluster.sim.invariants.catalogue import INVARIANTS
-from logcluster.sim.scenarios import SCENARIOS
-from logcluster.sim.standby.book import ANOMALIES as STANDBY_ANOMALIES
-from logcluster.sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
-from logcluster.sim.workload.jobs import ANOMALIES as JOB_ANOMALIES
-from logcluster.sim.workload.kafka.actor import ANOMALIES as KAFKA_ANOMALIES
-from logcluster.sim.workload.messaging.book import ANOMALIES as MESSAGING_ANOMALIES
-from logcluster.sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
-from logcluster.sim.workload.scheduling import ANOMALIES as SCHEDULE_ANOMALIES
+from logcluster_sim import ablations
+from logcluster_sim.ablations import ABLATIONS, DORMANT, Ablation
+from logcluster_sim.ablations.marks import find_marks
+from logcluster_sim.ablations.profiles import PROFILES, draw_profile_plan
+from logcluster_sim.backup.workload import ANOMALIES as BACKUP_ANOMALIES
+from logcluster_sim.check import checker
+from logcluster_sim.check.mqtt_book import ANOMALIES as MQTT_ANOMALIES
+from logcluster_sim.check.sqs_book import ANOMALIES as SQS_ANOMALIES
+from logcluster_sim.cores.raft_seeds import RAFT_ABLATIONS
+from logcluster_sim.cores.replication_ablations import MARKS, REPLICATION_ABLATIONS
+from logcluster_sim.faults.plan import Plan
+from logcluster_sim.invariants.catalogue import INVARIANTS
+from logcluster_sim.scenarios import SCENARIOS
+from logcluster_sim.standby.book import ANOMALIES as STANDBY_ANOMALIES
+from logcluster_sim.workload.group_ledger import ANOMALIES as GROUP_ANOMALIES
+from logcluster_sim.workload.jobs import ANOMALIES as JOB_ANOMALIES
+from logcluster_sim.workload.kafka.actor import ANOMALIES as KAFKA_ANOMALIES
+from logcluster_sim.workload.messaging.book import ANOMALIES as MESSAGING_ANOMALIES
+from logcluster_sim.workload.routing.book import ANOMALIES as ROUTING_ANOMALIES
+from logcluster_sim.workload.scheduling import ANOMALIES as SCHEDULE_ANOMALIES
 
 EVERY = {**ABLATIONS, **DORMANT}
 CASES = [pytest.param(ablation, id=name) for name, ablation in EVERY.items()]

@@ -38,7 +38,7 @@ from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
 from logcluster.runtime.loop_budget import LoopBudget
 from logcluster.runtime.scope import TaskScope
-from logcluster.sim.disk import SimulatedDisk
+from logcluster.testing.simulated_disk import SimulatedDisk
 from logcluster.wire.gen.logcluster.internal.v1 import replication_pb2
 from logcluster.wire.replica_messages import has_fixed_fields
 

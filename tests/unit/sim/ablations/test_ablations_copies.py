@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.sim.scenarios import SCENARIOS
+from logcluster_sim.scenarios import SCENARIOS
 
 pytestmark = pytest.mark.long
 

@@ -7,7 +7,7 @@ import textwrap
 
 import pytest
 
-from logcluster.sim.ablations.marks import AblationDoesNotFit, disabled
+from logcluster_sim.ablations.marks import AblationDoesNotFit, disabled
 
 
 @pytest.fixture
@@ -53,20 +53,20 @@ def test_an_operation_applies_within_the_block(load, source, normal, ablated, is
         source = subprocess.check_output([sys.executable, "-m", "ruff", "format", "-"], input=source, text=True)
     package = load(source)
     run = package.run
-    with disabled("x", package=package):
+    with disabled("x", packages=(package,)):
         assert run() == ablated
     assert run() == normal
 
 
 def test_a_wrapped_condition_is_marked_operand_by_operand(load):
     package = load(function("return (", "    # ablation x: skip", "    b", "    and a", ")"))
-    with disabled("x", package=package):
+    with disabled("x", packages=(package,)):
         assert package.run(a=5) == 5
 
 
 def test_retry_ignores_one_error(load):
     package = load(function("# ablation x: retry", "return 1 / a.pop()"))
-    with disabled("x", package=package):
+    with disabled("x", packages=(package,)):
         assert package.run([2, 0]) == 0.5
         with pytest.raises(ZeroDivisionError):
             package.run([0, 0])
@@ -98,7 +98,7 @@ def test_every_kind_of_method_changes_and_is_restored_after_an_error(load):
         with thing.opened() as opened:
             return thing.size, thing.make(), opened
 
-    with pytest.raises(LookupError, match="2, 2, 2"), disabled("x", package=package):
+    with pytest.raises(LookupError, match="2, 2, 2"), disabled("x", packages=(package,)):
         raise LookupError(results())
     assert results() == (1, 1, 1)
 
@@ -122,22 +122,22 @@ def test_every_kind_of_method_changes_and_is_restored_after_an_error(load):
     ],
 )
 def test_a_faulty_mark_is_refused(load, source, message):
-    with pytest.raises(AblationDoesNotFit, match=message), disabled("x", package=load(source)):
+    with pytest.raises(AblationDoesNotFit, match=message), disabled("x", packages=(load(source),)):
         pass
 
 
 def test_code_that_differs_from_its_file_is_refused(load, tmp_path):
     package = load(function("# ablation x: 2", "return a"))
     (tmp_path / "marked/__init__.py").write_text(function("# ablation x: 2", "return b"))
-    with pytest.raises(AblationDoesNotFit, match="has changed since"), disabled("x", package=package):
+    with pytest.raises(AblationDoesNotFit, match="has changed since"), disabled("x", packages=(package,)):
         pass
 
 
 def test_ablations_of_one_function_combine_but_do_not_nest(load):
     package = load(function("# ablation x: first a = 10", "# ablation y: first b = 20", "return a + b"))
-    with disabled("x", "y", package=package):
+    with disabled("x", "y", packages=(package,)):
         assert package.run() == 30
-    with disabled("x", package=package):
-        with pytest.raises(AblationDoesNotFit, match="already changed"), disabled("y", package=package):
+    with disabled("x", packages=(package,)):
+        with pytest.raises(AblationDoesNotFit, match="already changed"), disabled("y", packages=(package,)):
             pass
         assert package.run() == 10

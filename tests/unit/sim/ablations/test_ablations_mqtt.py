@@ -8,7 +8,7 @@ import pytest
 from support.sim import ablations_support
 from support.sim.ablated_seeds import proves_in_seeds
 
-from logcluster.sim.scenarios import SCENARIOS
+from logcluster_sim.scenarios import SCENARIOS
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.sim.ablated_seeds import proves_in_seeds
 
-from logcluster.sim.scenarios import SCENARIOS
+from logcluster_sim.scenarios import SCENARIOS
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

@@ -29,12 +29,12 @@ from logcluster.model.errors import CorruptLog, CorruptMessage, DiskFull, Leader
 from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.disk import InlineDisk
-from logcluster.sim.disk import SimulatedDisk
 from logcluster.storage.disk_space import DiskSpace
 from logcluster.storage.log import PartitionLog
 from logcluster.storage.log_manager import LogManager
 from logcluster.storage.log_retention import count_deletable
 from logcluster.storage.recovery import RecoveryContext
+from logcluster.testing.simulated_disk import SimulatedDisk
 
 ORDERS = TopicPartition("orders", 0)
 OTHER_ID = TopicId(b"u" * 16)

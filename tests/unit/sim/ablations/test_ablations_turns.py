@@ -6,10 +6,10 @@ import asyncio
 
 from support.sim.ablations_support import proves, proves_async
 
-from logcluster.api.typed_records import add_records
 from logcluster.broker.requests.typed_records import ResponseSpace, Unpacker
 from logcluster.model.limits import MIB
 from logcluster.model.steps import STEP_COST_MAX
+from logcluster.protocols.grpc.typed_records import add_records
 from logcluster.record.builder import build_batch
 from logcluster.record.header import read_header
 from logcluster.record.steps import WINDOW_SIZE_BYTES, BatchRecords, check_in_steps

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.check.mqtt_book import Book, Delivery, Fate, Message, Session, Subscription
-from logcluster.check.mqtt_rules import Judge
+from logcluster_sim.check.mqtt_book import Book, Delivery, Fate, Message, Session, Subscription
+from logcluster_sim.check.mqtt_rules import Judge
 
 
 class Story:

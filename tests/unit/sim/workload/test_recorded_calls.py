@@ -7,14 +7,14 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
-from logcluster.check.history import Recorder
 from logcluster.client.records import RecordsLost
 from logcluster.model.errors import InvalidRecord, RequestTimedOut
-from logcluster.sim.workload.ledger import Ledger
-from logcluster.workloads.consuming import drain
-from logcluster.workloads.producing import send_many
-from logcluster.workloads.queueing import JobRecorder
-from logcluster.workloads.records import OutgoingRecord
+from logcluster_sim.check.history import Recorder
+from logcluster_sim.recording.consuming import drain
+from logcluster_sim.recording.producing import send_many
+from logcluster_sim.recording.queueing import JobRecorder
+from logcluster_sim.recording.records import OutgoingRecord
+from logcluster_sim.workload.ledger import Ledger
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ import pytest
 from logcluster.model.errors import QueueFull, RequestTimedOut
 from logcluster.model.routing.entries import NamedQueue, QueueOptions
 from logcluster.model.routing.messages import Delivered, Message
-from logcluster.sim.workload.routing.book import Book, Stamp
-from logcluster.sim.workload.routing.topology import DIRECT, PURGED
+from logcluster_sim.workload.routing.book import Book, Stamp
+from logcluster_sim.workload.routing.topology import DIRECT, PURGED
 
 PLAIN = NamedQueue(name="plain", id=1)
 RETRIED = NamedQueue(name="retried", id=2, options=QueueOptions(dead_letter_exchange="dead"))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.check.sqs_book import Call, Delivery, Message, Queue, Send, Write
-from logcluster.check.sqs_rules import Judge
-from logcluster.sim.workload.sqs.clocks import ClockErrors
-from logcluster.sim.world import World
+from logcluster_sim.check.sqs_book import Call, Delivery, Message, Queue, Send, Write
+from logcluster_sim.check.sqs_rules import Judge
+from logcluster_sim.workload.sqs.clocks import ClockErrors
+from logcluster_sim.world import World
 
 CALL_MS = 10
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.check.exemptions import without_topics
-from logcluster.check.history import Event, Recorder
-from logcluster.sim.workload.exemptions import is_exempt
-from logcluster.sim.workload.options import TopicOptions
+from logcluster_sim.check.exemptions import without_topics
+from logcluster_sim.check.history import Event, Recorder
+from logcluster_sim.workload.exemptions import is_exempt
+from logcluster_sim.workload.options import TopicOptions
 
 
 @pytest.mark.parametrize(

@@ -7,23 +7,23 @@ from types import SimpleNamespace
 
 import pytest
 
-from logcluster.api.typed_records import TypedRecords
 from logcluster.broker.requests.typed_records import fill_in_steps
-from logcluster.check.history import Recorder
 from logcluster.model.limits import MIB
+from logcluster.protocols.grpc.typed_records import TypedRecords
 from logcluster.record.batch import validate_batch, validate_records
 from logcluster.record.builder import BatchBuilder
 from logcluster.record.compression import Compression
 from logcluster.runtime.loop_budget import TURN_COST_MAX
-from logcluster.sim import ablations
-from logcluster.sim.invariants import Invariants
-from logcluster.sim.invariants.loop_work import TURN_WORK_MAX
-from logcluster.sim.record_work import counted
-from logcluster.sim.workload import Workload, WorkloadOptions, expensive
-from logcluster.sim.workload.ledger import Ledger
-from logcluster.sim.workload.options import HostileOptions, TopicOptions
-from logcluster.sim.world import World
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
+from logcluster_sim import ablations
+from logcluster_sim.check.history import Recorder
+from logcluster_sim.invariants import Invariants
+from logcluster_sim.invariants.loop_work import TURN_WORK_MAX
+from logcluster_sim.record_work import counted
+from logcluster_sim.workload import Workload, WorkloadOptions, expensive
+from logcluster_sim.workload.ledger import Ledger
+from logcluster_sim.workload.options import HostileOptions, TopicOptions
+from logcluster_sim.world import World
 
 pytestmark = pytest.mark.medium
 

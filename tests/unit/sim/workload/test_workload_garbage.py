@@ -10,7 +10,7 @@ import pytest
 from logcluster.model.errors import LogClusterError
 from logcluster.record.batch import validate_batch, validate_records
 from logcluster.record.builder import build_batch
-from logcluster.sim.workload.garbage import GARBAGE_NAMES, make_garbage
+from logcluster_sim.workload.garbage import GARBAGE_NAMES, make_garbage
 
 
 def judge(batch: bytes) -> None:

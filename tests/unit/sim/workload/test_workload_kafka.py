@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from logcluster.api.kafka.connection import KafkaConnection
-from logcluster.check.checker import check
-from logcluster.check.history import Recorder
-from logcluster.check.registry import CheckOptions
 from logcluster.core.replication.producer_state import ProducerStates
-from logcluster.sim.workload import Workload, WorkloadOptions
-from logcluster.sim.workload.kafka.cluster import AGES
-from logcluster.sim.workload.kafka.options import KafkaConsumerOptions, KafkaOptions, KafkaProducerOptions
-from logcluster.sim.workload.options import TopicOptions
-from logcluster.sim.world import World, WorldOptions
+from logcluster.protocols.kafka.connection import KafkaConnection
+from logcluster_sim.check.checker import check
+from logcluster_sim.check.history import Recorder
+from logcluster_sim.check.registry import CheckOptions
+from logcluster_sim.workload import Workload, WorkloadOptions
+from logcluster_sim.workload.kafka.cluster import AGES
+from logcluster_sim.workload.kafka.options import KafkaConsumerOptions, KafkaOptions, KafkaProducerOptions
+from logcluster_sim.workload.options import TopicOptions
+from logcluster_sim.world import World, WorldOptions
 
 STRICT = TopicOptions(name="strict", partitions=2, config={"segment.ms": "100"})
 PRODUCER = KafkaProducerOptions(name="kafka-producer-0", interval_ms=20, batch_size_bytes=300)
@@ -57,7 +57,7 @@ def findings(workload: Workload) -> set[str]:
 
 @pytest.mark.parametrize("age", AGES)
 def test_clients_of_every_age_write_and_read(age: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.sim.workload.kafka.actor.AGES", {age: AGES[age]})
+    monkeypatch.setattr("logcluster_sim.workload.kafka.actor.AGES", {age: AGES[age]})
     workload = run(KafkaOptions(producers=(PRODUCER,), consumers=(CONSUMER,)))
     assert findings(workload) == set()
     sent = {value for _, offset, value in values(workload, "send", PRODUCER.name) if offset is not None}

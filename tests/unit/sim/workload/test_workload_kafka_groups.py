@@ -7,18 +7,18 @@ from collections.abc import Awaitable, Callable
 import pytest
 from support.sim import backups
 
-from logcluster.check.history import Recorder
 from logcluster.core.coordinators.groups import offsets
-from logcluster.sim.scenarios.power import LOSSES
-from logcluster.sim.workload import Workload, WorkloadOptions
-from logcluster.sim.workload.kafka.cluster import Cluster
-from logcluster.sim.workload.kafka.group_turns import Generations, GroupTurns
-from logcluster.sim.workload.kafka.grouping import KafkaGroupActor
-from logcluster.sim.workload.kafka.member import Member
-from logcluster.sim.workload.kafka.options import KafkaMemberOptions, KafkaOptions, KafkaProducerOptions
-from logcluster.sim.workload.ledger import Ledger
-from logcluster.sim.workload.options import TopicOptions
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.check.history import Recorder
+from logcluster_sim.scenarios.power import LOSSES
+from logcluster_sim.workload import Workload, WorkloadOptions
+from logcluster_sim.workload.kafka.cluster import Cluster
+from logcluster_sim.workload.kafka.group_turns import Generations, GroupTurns
+from logcluster_sim.workload.kafka.grouping import KafkaGroupActor
+from logcluster_sim.workload.kafka.member import Member
+from logcluster_sim.workload.kafka.options import KafkaMemberOptions, KafkaOptions, KafkaProducerOptions
+from logcluster_sim.workload.ledger import Ledger
+from logcluster_sim.workload.options import TopicOptions
+from logcluster_sim.world import World, WorldOptions
 
 TOPIC = TopicOptions(name="topic-0", partitions=3, is_read_by_group=True, config={"segment.ms": "100"})
 PRODUCER = KafkaProducerOptions(name="kafka-producer-0", interval_ms=40)

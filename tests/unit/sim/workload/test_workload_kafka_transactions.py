@@ -7,19 +7,19 @@ from dataclasses import replace
 
 import pytest
 
-from logcluster.check.checker import check
-from logcluster.check.history import Recorder
-from logcluster.check.registry import CheckOptions
-from logcluster.sim.workload import Workload, WorkloadOptions
-from logcluster.sim.workload.kafka.cluster import AGES
-from logcluster.sim.workload.kafka.options import (
+from logcluster_sim.check.checker import check
+from logcluster_sim.check.history import Recorder
+from logcluster_sim.check.registry import CheckOptions
+from logcluster_sim.workload import Workload, WorkloadOptions
+from logcluster_sim.workload.kafka.cluster import AGES
+from logcluster_sim.workload.kafka.options import (
     KafkaConsumerOptions,
     KafkaLinkOptions,
     KafkaOptions,
     KafkaTransferOptions,
 )
-from logcluster.sim.workload.options import TopicOptions
-from logcluster.sim.world import World, WorldOptions
+from logcluster_sim.workload.options import TopicOptions
+from logcluster_sim.world import World, WorldOptions
 
 pytestmark = pytest.mark.medium
 
@@ -60,7 +60,7 @@ def run(
 
 @pytest.mark.parametrize("age", AGES)
 def test_transactions_of_both_kinds_are_whole(age: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("logcluster.sim.workload.kafka.actor.AGES", {age: AGES[age]})
+    monkeypatch.setattr("logcluster_sim.workload.kafka.actor.AGES", {age: AGES[age]})
     statistics = run(TRANSFER).statistics
     assert statistics["kafka-transaction.committed"] > 5
     assert statistics["kafka-transaction.aborted"] > 0

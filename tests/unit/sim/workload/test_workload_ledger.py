@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.check.history import Recorder
-from logcluster.check.payload import encode, is_corrupt
 from logcluster.client.records import ConsumerRecord
 from logcluster.model.errors import NotLeaderOrFollower, RequestTimedOut, UnknownServerError
-from logcluster.sim.workload.ledger import Ledger
-from logcluster.sim.workload.options import TopicOptions
-from logcluster.workloads.consuming import polled
-from logcluster.workloads.records import SentRecord, verified_value
-from logcluster.workloads.voice import Voice
+from logcluster_sim.check.history import Recorder
+from logcluster_sim.check.payload import encode, is_corrupt
+from logcluster_sim.recording.consuming import polled
+from logcluster_sim.recording.records import SentRecord, verified_value
+from logcluster_sim.recording.voice import Voice
+from logcluster_sim.workload.ledger import Ledger
+from logcluster_sim.workload.options import TopicOptions
 
 
 @pytest.fixture

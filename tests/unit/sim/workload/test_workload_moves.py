@@ -5,9 +5,9 @@ import random
 
 from support.sim.relays import Relays
 
-from logcluster.check.history import Recorder
-from logcluster.sim.workload.ledger import Ledger
-from logcluster.sim.workload.moving import UnthrottlingActor
+from logcluster_sim.check.history import Recorder
+from logcluster_sim.workload.ledger import Ledger
+from logcluster_sim.workload.moving import UnthrottlingActor
 
 
 def test_a_decommission_that_a_canceled_move_has_paused_is_resumed():

@@ -8,8 +8,8 @@ import random
 import pytest
 
 from logcluster.core.metadata.topic_config import validate_overrides
-from logcluster.sim.workload.administering import AdministeringActor
-from logcluster.sim.workload.options import WorkloadOptions
+from logcluster_sim.workload.administering import AdministeringActor
+from logcluster_sim.workload.options import WorkloadOptions
 
 SEEDS = range(200)
 

@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from logcluster.check.history import Recorder
-from logcluster.check.payload import encode
 from logcluster.model.errors import OffsetOutOfRange
 from logcluster.record.builder import build_batch
 from logcluster.record.header import stamp
-from logcluster.sim.workload.ledger import Ledger
-from logcluster.sim.workload.options import TopicOptions
-from logcluster.sim.workload.peek import peek
 from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
 from logcluster.wire.status import error_detail
+from logcluster_sim.check.history import Recorder
+from logcluster_sim.check.payload import encode
+from logcluster_sim.workload.ledger import Ledger
+from logcluster_sim.workload.options import TopicOptions
+from logcluster_sim.workload.peek import peek
 
 BASE_OFFSET = 100
 

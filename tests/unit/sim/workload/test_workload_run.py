@@ -11,25 +11,25 @@ import pytest
 from logcluster import Admin
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.requests.produce import ProduceHandler
-from logcluster.check.checker import check
-from logcluster.check.history import Recorder
-from logcluster.check.registry import CheckOptions
 from logcluster.client.fetching.fetcher import Fetcher
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import BrokerNotAvailable, RequestTimedOut
 from logcluster.record.builder import build_batch
-from logcluster.sim.workload import Workload, WorkloadOptions, hostile
-from logcluster.sim.workload.consuming import ConsumingActor
-from logcluster.sim.workload.garbage import Garbage
-from logcluster.sim.workload.options import (
+from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
+from logcluster_sim.check.checker import check
+from logcluster_sim.check.history import Recorder
+from logcluster_sim.check.registry import CheckOptions
+from logcluster_sim.workload import Workload, WorkloadOptions, hostile
+from logcluster_sim.workload.consuming import ConsumingActor
+from logcluster_sim.workload.garbage import Garbage
+from logcluster_sim.workload.options import (
     AdminOptions,
     ConsumerOptions,
     HostileOptions,
     ProducerOptions,
     TopicOptions,
 )
-from logcluster.sim.world import World
-from logcluster.wire.gen.logcluster.v1 import data_pb2 as pb
+from logcluster_sim.world import World
 
 STRICT = TopicOptions(name="strict", partitions=2, config={"segment.ms": "100"})
 LAZY = TopicOptions(

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from logcluster.apps.console.failures import is_denial
 
 if TYPE_CHECKING:
+    from logcluster.apps.overview.monitor import Observation
     from logcluster.client.redrive.values import DeadLetterListing
-    from logcluster.overview.monitor import Observation
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,9 +12,9 @@ from logcluster.apps.console.fields import InvalidInput
 from logcluster.apps.console.formats import name
 from logcluster.apps.console.pages.groups.reset_forms import topics_of
 from logcluster.apps.console.routing import Routes
+from logcluster.apps.overview.group_names import name_of_member
 from logcluster.client.admin.lag import total_lag
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview.group_names import name_of_member
 
 if TYPE_CHECKING:
     from logcluster.client.admin.group_descriptions import GroupFacts

@@ -14,22 +14,22 @@ from logcluster.apps.console.pages.groups.resets import may_reset
 from logcluster.apps.console.pages.messages.record import require_record
 from logcluster.apps.console.paging import page_of
 from logcluster.apps.console.routing import Routes
+from logcluster.apps.overview.group_names import name_of_member, partitions_text
+from logcluster.apps.overview.lag_causes import RATE_WINDOW_MS, diagnose
+from logcluster.apps.overview.lag_evidence import Place, join_times, measured, sample_of
+from logcluster.apps.overview.lag_findings import Cause, event_reason
+from logcluster.apps.overview.lag_samples import AGE_MS_MAX, RecentSamples, observed_samples
 from logcluster.client.admin.lag import total_lag
 from logcluster.model.errors import GroupIdNotFound
 from logcluster.model.rights import AclOperation, ResourceType
-from logcluster.overview.group_names import name_of_member, partitions_text
-from logcluster.overview.lag_causes import RATE_WINDOW_MS, diagnose
-from logcluster.overview.lag_evidence import Place, join_times, measured, sample_of
-from logcluster.overview.lag_findings import Cause, event_reason
-from logcluster.overview.lag_samples import AGE_MS_MAX, RecentSamples, observed_samples
 from logcluster.runtime.fan_out import fan_out
 
 if TYPE_CHECKING:
     from logcluster.apps.console.access.viewer import Viewer
+    from logcluster.apps.overview.monitor import Observation
     from logcluster.client.admin.group_progress import GroupProgress, PartitionProgress
     from logcluster.client.admin.lag import LagSample
     from logcluster.client.records import ConsumerRecord
-    from logcluster.overview.monitor import Observation
 
 MONITOR_WAIT_MS: Final = 300
 """The monitor only adds to this page, which must not wait for its first sample."""

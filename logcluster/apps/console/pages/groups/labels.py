@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from logcluster.overview.lag_findings import STUCK_MS, WAITING_MS
+from logcluster.apps.overview.lag_findings import STUCK_MS, WAITING_MS
 
 if TYPE_CHECKING:
-    from logcluster.overview.rows import GroupRow
+    from logcluster.apps.overview.rows import GroupRow
 
 
 def state_badge(state: str) -> tuple[str, str]:

@@ -21,10 +21,10 @@ from logcluster.apps.console.pages.groups.reset_forms import (
 from logcluster.apps.console.pages.messages.record import require_record
 from logcluster.apps.console.paging import page_of
 from logcluster.apps.console.routing import Routes
+from logcluster.apps.overview.group_names import name_of_member
+from logcluster.apps.overview.lag_evidence import Place
 from logcluster.model.rights import AclOperation, ResourceType
 from logcluster.model.text import count_text
-from logcluster.overview.group_names import name_of_member
-from logcluster.overview.lag_evidence import Place
 
 if TYPE_CHECKING:
     from logcluster.client.admin.group_descriptions import GroupFacts, OffsetChange

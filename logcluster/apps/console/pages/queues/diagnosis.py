@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from logcluster.apps.console.formats import span
+from logcluster.apps.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 from logcluster.client.admin.descriptions import ConfigValue
 from logcluster.client.admin.queue_descriptions import QueueFacts, QueuePartitionFacts
 from logcluster.model.internal_topics import QUEUE_TOPIC
 from logcluster.model.text import count_text
-from logcluster.overview.long_deliveries import long_delivery_hint, long_delivery_texts
 
 PAUSED: Final = "queue.paused"
 BLOCKED_SHOWN_MAX: Final = 3

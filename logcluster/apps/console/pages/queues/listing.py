@@ -12,12 +12,12 @@ from logcluster.apps.console.pages.dead_letters.counts import counts_of
 from logcluster.apps.console.pages.queues import diagnosis
 from logcluster.apps.console.paging import listing
 from logcluster.apps.console.routing import Routes
+from logcluster.apps.overview.rows import QueueRow
+from logcluster.apps.overview.snapshot import QueueSnapshot
+from logcluster.apps.overview.view import queue_row
 from logcluster.model.errors import NotFound
 from logcluster.model.queue_names import QueueName
 from logcluster.model.routing.entries import resource_name
-from logcluster.overview.rows import QueueRow
-from logcluster.overview.snapshot import QueueSnapshot
-from logcluster.overview.view import queue_row
 from logcluster.runtime.fan_out import fan_out
 
 _ROW_TIMEOUT_MS: Final = 500

@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from logcluster.apps.overview.text import partition_state
+from logcluster.apps.overview.tiered_leaders import store_state
 from logcluster.client.admin.descriptions import RemoteLogProblem, ReplicaFacts
 from logcluster.client.metadata_cache import PartitionFacts, TopicFacts
-from logcluster.overview.text import partition_state
-from logcluster.overview.tiered_leaders import store_state
 
 STATES: Final = (
     "offline",

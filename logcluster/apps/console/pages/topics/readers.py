@@ -11,9 +11,9 @@ from logcluster.runtime.fan_out import fan_out
 
 if TYPE_CHECKING:
     from logcluster.apps.console.context import Context
+    from logcluster.apps.overview.monitor import Observation
     from logcluster.client.admin.group_descriptions import GroupFacts
     from logcluster.client.metadata_cache import TopicFacts
-    from logcluster.overview.monitor import Observation
 
 GROUPS_AT_A_TIME: Final = 8
 

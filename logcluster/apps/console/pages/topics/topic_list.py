@@ -9,7 +9,7 @@ from logcluster.apps.console.pages.topics.lookups import BROKER_TIMEOUT_MS
 from logcluster.apps.console.pages.topics.partitions import STATES, topic_state, troubled_rows
 from logcluster.apps.console.paging import listing
 from logcluster.apps.console.routing import Routes
-from logcluster.overview.tiered_leaders import describe_leaders
+from logcluster.apps.overview.tiered_leaders import describe_leaders
 
 routes = Routes()
 

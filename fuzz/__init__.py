@@ -1,1 +1,0 @@
-"""Bad input for every parser of this project's own: `python -m fuzz`. See docs/development/testing.md."""

@@ -1,1 +1,0 @@
-"""The services of leases and de-duplication: one for clients, and one between brokers."""

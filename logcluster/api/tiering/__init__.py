@@ -1,1 +1,0 @@
-"""The internal service of tiered storage."""

@@ -1,1 +1,0 @@
-"""The ports through which the SQS and MNS APIs reach the broker, and the move tasks of cloud queues."""

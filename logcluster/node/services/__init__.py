@@ -1,0 +1,1 @@
+"""The RPC services that nodes call on one another, and the permission that every RPC requires."""

@@ -1,0 +1,1 @@
+"""What operators see and change of MQTT sessions and retained messages."""

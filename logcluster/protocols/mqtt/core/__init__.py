@@ -1,0 +1,1 @@
+"""MQTT without I/O: packets, topic filters, and the state of sessions."""

@@ -1,0 +1,1 @@
+"""SQS and MNS without I/O: requests, responses and signatures."""
