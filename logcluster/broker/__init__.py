@@ -1,4 +1,1 @@
-"""Does on disk and network what `core` decides: `broker/X` is to `core/X` as hands are to a head.
-
-`requests` is what clients may ask for.
-"""
+"""Carries out the decisions of `core` on disk and over the network. `requests` handles what clients ask for."""

@@ -1,1 +1,1 @@
-"""Every decision, pure: consensus, controller, metadata, replication. No time, no I/O; inputs in, effects out."""
+"""The server's pure state machines. They take inputs and the time, return decisions, and do no I/O."""
