@@ -17,7 +17,6 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from scripts.evidence.git import Refused, git, uncommitted
-from scripts.evidence.ledger import CODE
 
 OUTSIDE_THE_GATE: Final = ("tests/differential/", "tests/kubelet/")
 COMMIT_FILES_MAX: Final = 40
@@ -32,7 +31,7 @@ _IMPORT: Final = re.compile(r"^\s*import ([\w.]+)", re.MULTILINE)
 
 def changed_files(root: Path, base: str | None) -> list[str]:
     """The differences from `base`. By default, the uncommitted ones, or if there are none, those of the last commit."""
-    dirty = uncommitted(root, *CODE)
+    dirty = uncommitted(root)
     if base is None and dirty:
         return dirty
     span = f"{base or 'HEAD~'}...HEAD"

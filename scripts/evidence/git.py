@@ -21,7 +21,7 @@ def git(root: Path, *words: str) -> list[str]:
     return [entry for entry in done.stdout.split("\0") if entry]
 
 
-def uncommitted(root: Path, *pathspecs: str) -> list[str]:
+def uncommitted(root: Path) -> list[str]:
     """The modified, deleted and untracked files."""
-    status = git(root, "status", "--porcelain", "-z", "--no-renames", "--untracked-files=all", "--", *pathspecs)
+    status = git(root, "status", "--porcelain", "-z", "--no-renames", "--untracked-files=all")
     return [entry[3:] for entry in status]

@@ -13,19 +13,17 @@ import msgspec
 from scripts.evidence.git import Refused, git, uncommitted
 from scripts.evidence.part import Part
 
-LEDGER: Final = "scripts/evidence/ledger.jsonl"
-CODE: Final = (".", f":(exclude){LEDGER}")
-"""Everything but the results themselves. The documentation counts, because tests run its examples."""
+LEDGER: Final = "build/evidence/ledger.jsonl"
 State = Literal["passed", "partial", "skipped", "failed"]
 
 
 def tested_commit(root: Path) -> str:
-    """The last commit that changed more than the ledger."""
-    return git(root, "log", "-1", "-z", "--format=%H", "--", *CODE)[0][:10]
+    """The commit that is checked out. Any change counts, because tests run the examples of the documentation."""
+    return git(root, "log", "-1", "-z", "--format=%H")[0][:10]
 
 
 def require_committed(root: Path) -> None:
-    if changes := uncommitted(root, *CODE):
+    if changes := uncommitted(root):
         raise Refused(f"results hold only for committed code; commit or remove {', '.join(changes[:10])}")
 
 
@@ -46,11 +44,11 @@ def _read(path: Path) -> Iterator[Result]:
         try:
             yield msgspec.json.decode(line, type=Result)
         except msgspec.DecodeError as error:
-            raise Refused(f"{LEDGER}:{number} is damaged ({error}); repair it, or restore the file from git") from None
+            raise Refused(f"{LEDGER}:{number} is damaged ({error}); repair or delete that line") from None
 
 
 class Ledger:
-    """All results, oldest first. Lines are only appended, so that git can merge the ledgers of two clones."""
+    """All results, oldest first. Lines are only appended, so the ledgers of two clones can be concatenated."""
 
     def __init__(self, root: Path) -> None:
         self.commit = tested_commit(root)

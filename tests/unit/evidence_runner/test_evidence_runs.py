@@ -64,16 +64,15 @@ def root(tmp_path: Path) -> Path:
     return tmp_path / "one"
 
 
-def test_a_clone_continues_until_the_code_changes(root: Path) -> None:
-    plan, clone = "part('a', read=readers.counted('seeds', 1200)), part('b')", root.parent / "two"
+def test_a_run_continues_until_the_code_changes(root: Path) -> None:
+    plan = "part('a', read=readers.counted('seeds', 1200)), part('b')"
     run(root, plan, "a", status=3)
-    shell(root, f"{COMMIT}; git clone -q . ../two")
-    run(clone, plan, status=0)
-    assert ran(clone) == "b"
-    table = run(clone, plan, "--table", status=0)
-    assert Ledger(clone).commit in table and "| `a` | 1 passed | 1,200 seeds |" in table
-    shell(clone, f"echo 'A tested example' > README.md; {COMMIT}")
-    assert states(clone, "ab") == ["pending", "pending"]
+    run(root, plan, status=0)
+    assert ran(root) == "ab"
+    table = run(root, plan, "--table", status=0)
+    assert Ledger(root).commit in table and "| `a` | 1 passed | 1,200 seeds |" in table
+    shell(root, f"echo 'A tested example' > README.md; {COMMIT}")
+    assert states(root, "ab") == ["pending", "pending"]
 
 
 def new_commit(root: Path) -> None:
