@@ -142,6 +142,7 @@ class IsrUpdates:
             partition_epoch=result.partition_epoch,
             in_sync_replicas=tuple(result.in_sync_replicas),
             is_recovering=result.recovering,
+            has_eligible_replicas=result.has_eligible_replicas,
             now_ms=self._clock.monotonic_ms(),
         )
         if reaction is AlterReaction.APPLIED:

@@ -188,4 +188,5 @@ def _partition_result(
         partition_epoch=known.partition_epoch,
         in_sync_replicas=known.in_sync_replicas,
         recovering=known.recovering if isinstance(known, PartitionChangeRecord) else known.is_recovering,
+        has_eligible_replicas=bool(known.eligible_leader_replicas),
     )

@@ -185,6 +185,7 @@ class AlterPartitionResult:
     partition_epoch: int = -1
     in_sync_replicas: tuple[int, ...] = ()
     recovering: bool = False
+    has_eligible_replicas: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

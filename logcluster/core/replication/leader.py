@@ -68,6 +68,7 @@ class LeaderState:
         "_has_follower_low_on_space",
         "_has_unknown_outcome",
         "_impaired",
+        "_is_frozen_by_response",
         "_maximal_isr_remotes",
         "_out_of_sync_remotes",
         "_pending",
@@ -131,6 +132,8 @@ class LeaderState:
         """Whether an earlier request with the pending proposal may still be applied."""
         self._possibly_added: tuple[int, ...] = ()
         """The replicas that a delayed request could still add to the ISR."""
+        self._is_frozen_by_response = False
+        """Whether the controller has reported eligible replicas, in a change that the metadata does not show yet."""
         self._backoff_until_ms = 0
         self._remotes: dict[int, ReplicaProgress] = {}
         self._maximal_isr_remotes: tuple[ReplicaProgress, ...] = ()
@@ -378,7 +381,7 @@ class LeaderState:
                 if candidate <= high_watermark:
                     return False
         # ablation min-insync-replicas, high-watermark-freeze, min-in-sync-freeze: False
-        if self.is_under_min:
+        if self.is_under_min or self._is_frozen_by_response:
             probe("replication.high_watermark.frozen_under_min")
             return False
         # ablation min-in-sync-freeze: ()
@@ -512,12 +515,16 @@ class LeaderState:
         partition_epoch: int,
         in_sync_replicas: Sequence[int],
         is_recovering: bool,
+        has_eligible_replicas: bool = False,
         now_ms: int,
     ) -> tuple[AlterReaction, bool]:
         """Apply an ISR change that the controller committed.
 
         A response for another leader epoch or an older partition epoch is stale, and is ignored. Only a newer partition
         epoch rules out the delayed requests of an earlier proposal.
+
+        A response can overtake the metadata that raises `min.insync.replicas`. If it says that replicas outside the ISR
+        are electable, nothing is committed until the metadata has caught up with it.
 
         Returns:
             The caller's next action, and whether the high watermark advanced.
@@ -527,6 +534,7 @@ class LeaderState:
             return AlterReaction.IGNORED, False
         if self._possibly_added and partition_epoch == self.partition_epoch:
             self._backoff_until_ms = now_ms + PROPOSAL_BACKOFF_MS
+        self._is_frozen_by_response = has_eligible_replicas
         self._apply_committed_isr(partition_epoch, in_sync_replicas, is_recovering)
         return AlterReaction.APPLIED, self._maybe_advance_high_watermark(now_ms)
 
@@ -578,6 +586,7 @@ class LeaderState:
                 probe("replication.isr.settled_by_metadata")
             self._pending = None
             self._possibly_added = ()
+        self._is_frozen_by_response = False
         self.partition_epoch = registration.partition_epoch
         self.in_sync_replicas = registration.in_sync_replicas
         self.is_recovering = registration.is_recovering
@@ -642,7 +651,7 @@ class LeaderState:
             raise InvariantViolation("the reported offset must not exceed the log end offset", **facts)
         if self.epoch_start_offset > self.log_end_offset:
             raise InvariantViolation("the epoch start offset must not exceed the log end offset", **facts)
-        if set(self.maximal_in_sync_replicas) < set(self.in_sync_replicas) & set(self.replicas):
+        if not set(self.in_sync_replicas) & set(self.replicas) <= set(self.maximal_in_sync_replicas):
             raise InvariantViolation("the maximal ISR must contain the committed ISR", **facts)
         if self._pending is not None and self._pending.partition_epoch != self.partition_epoch:
             raise InvariantViolation("a pending ISR change must be based on the committed partition epoch", **facts)

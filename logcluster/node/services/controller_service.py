@@ -247,4 +247,5 @@ def _alter_partition_result(result: AlterPartitionResult) -> pb.AlterPartitionRe
         partition_epoch=result.partition_epoch,
         in_sync_replicas=result.in_sync_replicas,
         recovering=result.recovering,
+        has_eligible_replicas=result.has_eligible_replicas,
     )

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 from support.core.controller_bench import Bench
 
-from logcluster.core.controller.requests import AlterPartition, AlterPartitions, IsrMember
+from logcluster.core.controller.requests import AlterTopicConfig, AlterPartition, AlterPartitions, IsrMember
 from logcluster.core.replication.in_sync import AlterReaction, LeaderSettings, ProposalKind
 from logcluster.core.replication.leader import PROPOSAL_BACKOFF_MS, LeaderState
 from logcluster.model.errors import IneligibleReplica, InvalidUpdateVersion, RequestTimedOut
@@ -76,6 +76,7 @@ class Duel:
                 partition_epoch=result.partition_epoch,
                 in_sync_replicas=result.in_sync_replicas,
                 is_recovering=result.recovering,
+                has_eligible_replicas=result.has_eligible_replicas,
                 now_ms=now_ms,
             )
         self.leader.check()
@@ -222,3 +223,26 @@ def test_only_the_leader_with_both_epochs_confirms(duel):
     assert duel.bench.alter((0, 1), sender=1).error is not None
     assert isinstance(duel.bench.alter((0, 1), partition_epoch=part.partition_epoch - 1).error, InvalidUpdateVersion)
     assert duel.bench.part() == part
+
+
+@pytest.mark.parametrize("minimums", [["3"], ["3", "1", "3"]], ids=["raised", "raised twice"])
+def test_a_leader_with_an_outdated_minimum_commits_nothing_that_an_eligible_replica_lacks(minimums):
+    duel = Duel(in_sync=(0, 1, 2))
+    bench, leader, late_ms = duel.bench, duel.leader, 2 * LAG_MS
+    for minimum in minimums:
+        bench.do(AlterTopicConfig(topic="t", set_values={"min.insync.replicas": minimum}, unset_keys=()))
+    duel.append(20)
+    duel.report(1, 20, late_ms)
+    proposal = leader.propose(late_ms)
+    assert duel.answer(proposal, duel.arrive(proposal), late_ms) is AlterReaction.APPLIED
+    assert (bench.part().eligible_leader_replicas, leader.high_watermark) == ((2,), 10)
+
+    for minimum in minimums:  # the metadata arrives, one entry at a time
+        leader.min_in_sync_replicas = int(minimum)
+        assert not leader.recheck(late_ms)
+    assert not leader.on_metadata(bench.part(), late_ms)
+
+    bench.do(AlterTopicConfig(topic="t", set_values={"min.insync.replicas": "2"}, unset_keys=()))
+    leader.min_in_sync_replicas = 2
+    leader.on_metadata(bench.part(), late_ms)
+    assert (bench.part().eligible_leader_replicas, leader.high_watermark) == ((), 20)

@@ -887,6 +887,7 @@ class AlterPartitionResult(_message.Message):
     PARTITION_EPOCH_FIELD_NUMBER: _builtins.int
     IN_SYNC_REPLICAS_FIELD_NUMBER: _builtins.int
     RECOVERING_FIELD_NUMBER: _builtins.int
+    HAS_ELIGIBLE_REPLICAS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_id: _builtins.int
@@ -894,6 +895,8 @@ class AlterPartitionResult(_message.Message):
     leader_epoch: _builtins.int
     partition_epoch: _builtins.int
     recovering: _builtins.bool
+    has_eligible_replicas: _builtins.bool
+    """The leader must commit nothing, whatever minimum ISR size it knows."""
     @_builtins.property
     def error(self) -> _errors_pb2.ErrorDetail: ...
     @_builtins.property
@@ -909,10 +912,11 @@ class AlterPartitionResult(_message.Message):
         partition_epoch: _builtins.int = ...,
         in_sync_replicas: _abc.Iterable[_builtins.int] | None = ...,
         recovering: _builtins.bool = ...,
+        has_eligible_replicas: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "in_sync_replicas", b"in_sync_replicas", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "partition", b"partition", "partition_epoch", b"partition_epoch", "recovering", b"recovering", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "has_eligible_replicas", b"has_eligible_replicas", "in_sync_replicas", b"in_sync_replicas", "leader_epoch", b"leader_epoch", "leader_id", b"leader_id", "partition", b"partition", "partition_epoch", b"partition_epoch", "recovering", b"recovering", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
