@@ -311,7 +311,7 @@ def _complete_move(
         eligible_leader_replicas=(),
         leader_id=leader_id,
         # ablation leader-epoch-on-drop: before.leader_epoch + (leader_id != before.leader_id or changes_minimum)
-        leader_epoch=before.leader_epoch + 1 if move.removing or changes_minimum else record.leader_epoch,
+        leader_epoch=max(record.leader_epoch, before.leader_epoch + bool(move.removing or changes_minimum)),
         reason="move completed",
         assignment=Assignment(move.target),
     )

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 from support.core.controller_bench import Bench
 
-from logcluster.core.controller.requests import AlterTopicConfig, AlterPartition, AlterPartitions, IsrMember
+from logcluster.core.controller.requests import AlterPartition, AlterPartitions, AlterTopicConfig, IsrMember
 from logcluster.core.replication.in_sync import AlterReaction, LeaderSettings, ProposalKind
 from logcluster.core.replication.leader import PROPOSAL_BACKOFF_MS, LeaderState
 from logcluster.model.errors import IneligibleReplica, InvalidUpdateVersion, RequestTimedOut

@@ -3,6 +3,7 @@
 import pytest
 from support.core.controller_bench import Bench
 
+from logcluster.core.controller.move_requests import AlterReassignments, Reassignment
 from logcluster.core.controller.requests import ElectLeaders
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.image_records import image_records
@@ -245,3 +246,15 @@ def test_the_last_known_leader_waits_for_a_replica_that_is_registering():
     assert bench.part().leader_id is None
     report(bench, 1, 6)
     assert bench.part().leader_id == 1
+
+
+def test_a_move_that_an_election_completes_keeps_the_epoch_above_the_logs():
+    bench = Bench(2, torn_log_wait_ms=WAIT_MS)
+    bench.topic(assignments=((0, 1),), min_insync_replicas="1")
+    bench.crash(1)
+    bench.crash(0)
+    (result,) = bench.do(AlterReassignments(partitions=(Reassignment("t", 0, (0,)),)))
+    assert result.error is None and bench.part().move is not None
+    comes_back(bench, 1, 3)
+    comes_back(bench, 0, 10, ((0, 0), (9, 5)))
+    assert (bench.part().replicas, bench.part().leader_id, bench.part().leader_epoch) == ((0,), 0, 10)
