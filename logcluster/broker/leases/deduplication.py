@@ -238,6 +238,8 @@ def _append(leadership: Leadership, ids: MessageIds, records: dict[bytes, Decode
     """Append records in as many batches as the topic's size limit requires, and remember their IDs."""
     replica = leadership.replica
     wall_ms, size_bytes_max = stamp_ms(replica.clock), replica.config.max_message_bytes
+    if error := leadership.full_queue_error(user):
+        raise error
     if replica.config.is_compacted and any(record.key is None for record in records.values()):
         raise keyless_record(replica)
     batches: list[tuple[BatchBuilder, list[bytes]]] = []

@@ -206,6 +206,13 @@ class Leadership(Role[int]):
             self.guard.reserve((batch, header))
         return self.write_all([(batch, header)])[0]
 
+    def full_queue_error(self, user: str) -> LogClusterError | None:
+        """Refuse the owner of a full queue. A broker's own writes, without a user, may already be confirmed."""
+        for queue in self.full_queues if user else ():
+            if queue.owner == user:
+                return queue.blocker()
+        return None
+
     def blocker(self, size_bytes: int, *, acks_all: bool) -> LogClusterError | None:
         """Return why the partition accepts no writes now, or None after reserving disk space for one.
 

@@ -115,7 +115,7 @@ class Admission:
                 return original
 
             # 2. Limits. A new one goes here, and raises its error.
-            if leadership.full_queues and (error := _full_queue_error(leadership, batch)):
+            if leadership.full_queues and (error := leadership.full_queue_error(batch.call.user)):
                 raise error
             if batch.keys is not None and batch.keys.has_keyless:
                 raise keyless_record(replica)
@@ -168,15 +168,6 @@ def _key(leadership: Leadership, header: BatchHeader) -> ProducerKey:
     return leadership.replica.topic_id_partition, header.producer_id, header.producer_epoch
 
 
-def _full_queue_error(leadership: Leadership, batch: IncomingBatch) -> LogClusterError | None:
-    """Refuse the owner of a full queue. A broker's own writes are exempt, because they may already be confirmed."""
-    caller = batch.call.caller
-    for queue in () if caller.is_node else leadership.full_queues:
-        if queue.owner == caller.principal:
-            return queue.blocker()
-    return None
-
-
 def _previous_attempt_error(batch: IncomingBatch) -> LogClusterError | None:
     """Refuse a Kafka batch whose predecessor has failed on its connection, perhaps before it reached `admit`."""
     if batch.previous is not None and batch.previous.error_code:
@@ -204,7 +195,7 @@ def _cause_of_gap(leadership: Leadership, batch: IncomingBatch, *, can_miss_gap:
     epoch, and store its unacknowledged batches twice.
     """
     return (
-        _full_queue_error(leadership, batch)
+        leadership.full_queue_error(batch.call.user)
         or (_previous_attempt_error(batch) if can_miss_gap else None)
         or leadership.blocker(0, acks_all=batch.acks_all)
         or (None if leadership.guard is None else leadership.guard.blocker())

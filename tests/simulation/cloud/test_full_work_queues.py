@@ -13,6 +13,8 @@ from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.core.queues.deliveries import Settlement
 from logcluster.model.caller import Caller
 from logcluster.model.errors import QueueFull
+from logcluster.model.header_names import MESSAGE_ID_HEADER
+from logcluster.node.components.leases import LeasesComponent
 from logcluster.node.components.queues import Queues
 from logcluster.record.builder import build_batch
 
@@ -77,6 +79,22 @@ def test_only_new_records_of_the_owner_are_refused(run):
         await scene.world.sleep_ms(8_000)
         assert list(await scene.take()) == list(range(50))
         assert not await scene.send(ANN)
+
+    run(scenario)
+
+
+def test_records_with_a_message_id_are_refused_too(run):
+    async def scenario(scene):
+        leases = scene.nodes[0].node.components.require(LeasesComponent).leases
+        topic_id = scene.context.image().topic_ids["jobs"]
+
+        def send(user, message_id):
+            return leases.append_once("jobs", topic_id, 0, [(None, b"job", [(MESSAGE_ID_HEADER, message_id)])], user)
+
+        (stored,) = await send("bob", b"first")
+        assert (await send("ann", b"first"))[0].offset == stored.offset
+        with pytest.raises(QueueFull):
+            await send("ann", b"second")
 
     run(scenario)
 
