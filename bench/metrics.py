@@ -31,6 +31,7 @@ from logcluster import config
 from logcluster.cli.bench.report import Target
 from logcluster.cli.bench.workloads import TopicShape, batches_once, leader_calls, produce_once, sample_values
 from logcluster.cli.command import CommandFailed
+from logcluster.component_list import COMPONENTS
 from logcluster.node.node import Node
 from logcluster.record.builder import build_batch
 from logcluster.runtime import logs, process
@@ -58,7 +59,7 @@ async def nodes_in_process(settings: dict[str, dict[str, object]]) -> AsyncItera
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="logcluster-bench-")))
         plans = plan_nodes(folder, free_ports(3, SystemEntropy().stream("ports")))
         write_configs(plans, cluster_id=folder.name, settings={**settings, **PATIENT})
-        nodes = [Node(config.load(plan.config_path), lane_only=True) for plan in plans]
+        nodes = [Node(config.load(plan.config_path), COMPONENTS, lane_only=True) for plan in plans]
         for node in nodes:
             await stack.enter_async_context(node)
         while not all(node.lifecycle.broker_epoch is not None and not node.lifecycle.is_fenced for node in nodes):

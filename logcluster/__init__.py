@@ -10,6 +10,8 @@ async with logcluster.connect("127.0.0.1:7070") as client:
 This package exports the asynchronous client, its result types and all errors. Each name is imported on first use, so
 `import logcluster` is fast and loads no server code.
 
+The server is in `node`, `broker` and `core`, and its listeners are in `protocols`.
+
 - `logcluster.codecs` has the interfaces for custom formats of keys and values.
 - `logcluster.sync` is the blocking client.
 - `logcluster.testing` starts clusters for tests.

@@ -11,7 +11,7 @@ from logcluster.broker.metadata.controller_client import ControllerClient
 from logcluster.broker.metadata.loader import MetadataLoader
 from logcluster.broker.metadata.session import BrokerIdentity, BrokerLifecycle
 from logcluster.broker.metadata.shared_images import SharedImages
-from logcluster.broker.replication.isolation import fail_waiting_writers
+from logcluster.broker.replication.cut_off_errors import fail_waiting_writers
 from logcluster.broker.replication.replica_manager import ReplicaManager, ReplicaSettings
 from logcluster.broker.requests.quotas import Quotas
 from logcluster.broker.requests.storage_quotas import StorageQuotas

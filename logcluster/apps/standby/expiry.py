@@ -32,7 +32,7 @@ async def postpone_expiry(client: Client, topics: Mapping[str, Existing], outage
         if config.queue_group:
             await change({TTL_START_KEY: str(now_ms)})
         retention_ms = int((await client.admin.describe_config(name))["retention.ms"].value)
-        if config.is_deleted and 0 <= retention_ms * LONG_OUTAGE_SHARE < outage_ms:
+        if config.has_delete_policy and 0 <= retention_ms * LONG_OUTAGE_SHARE < outage_ms:
             with suppress(UnsupportedVersion):  # brokers of 0.14.0 may still be running
                 await change({RETENTION_START_KEY: str(now_ms - max(0, retention_ms - outage_ms))})
 

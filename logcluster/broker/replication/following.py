@@ -218,7 +218,7 @@ class Following(Role[int]):
         if (truncation := self.replica.begin_truncation(offset)) is not None:
             self._stream.truncate(self, truncation, partial(self._complete_truncation, truncation))
 
-    def restart_at(self, offset: int, producers: bytes = b"") -> None:
+    def discard_log(self, offset: int, producers: bytes = b"") -> None:
         """Start discarding the whole log, to continue at `offset`. Raises as `truncate_to`.
 
         Args:

@@ -167,7 +167,7 @@ class HostedPartitions:
         key = TopicIdPartition(registration.topic_id, registration.partition)
         failed = self.by_id.get(key)
         if failed is not None:
-            failed.stand_by(registration.leader_id, registration.leader_epoch)
+            failed.clear_role(registration.leader_id, registration.leader_epoch)
             self.remove(failed)
         config = topic.settings
         stored = self._log_manager.get_or_create(
@@ -268,7 +268,7 @@ class HostedPartitions:
 
     def _log_config(self, topic: str, config: TopicConfig) -> LogConfig:
         """Derive a log's configuration from the topic's settings, within the broker's own limits."""
-        is_deleted = config.is_deleted and not config.restore_id and not config.standby_source
+        has_retention = config.has_delete_policy and not config.restore_id and not config.standby_source
         segment_bytes = min(config.segment_bytes, self._segment_bytes_max)
         if config.is_compacted:
             segment_bytes = min(segment_bytes, self._log_manager.space.compacted_segment_bytes_max())
@@ -276,8 +276,8 @@ class HostedPartitions:
             segment_bytes=segment_bytes,
             # Only closed segments are compacted.
             segment_ms=min(config.segment_ms, config.max_compaction_lag_ms if config.is_compacted else INT64_MAX),
-            retention_ms=config.retention_ms if is_deleted else None,
-            retention_bytes=config.retention_bytes if is_deleted else None,
+            retention_ms=config.retention_ms if has_retention else None,
+            retention_bytes=config.retention_bytes if has_retention else None,
             max_message_bytes=max(1, config.max_message_bytes),
             tail_cache_bytes_max=min(self._tail_cache_bytes_max, TAIL_CACHE_BYTES_MAX.get(topic, INT64_MAX)),
         )

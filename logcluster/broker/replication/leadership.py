@@ -183,14 +183,15 @@ class Leadership(Role[int]):
     # -- appending -----------------------------------------------------------------------------------------------
 
     def append(self, batch: bytes, header: BatchHeader, *, acks_all: bool) -> Appended:
-        """Append a batch that this broker has built. Clients' batches go through `Admission` and `write_all` instead.
+        """Append a batch that this broker has built, from a coordinator's state or a client's records with message IDs.
 
+        Batches that clients have built go through `Admission` and `write_all` instead.
         A duplicate returns the position of its original. Nothing is written after any error but `StorageFailure`.
 
         Raises:
             NotLeaderOrFollower: the leadership is over.
-            LogClusterError: see `ProducerStates.check_append`, `check_transaction`, `blocker`, `AppendGuard.reserve`
-                and `write_all`.
+            LogClusterError: see `ProducerStates.check_append`, `LedTransactions.check`, `reserve_write`,
+                `AppendGuard.reserve` and `write_all`.
         """
         replica = self.replica
         if self.is_over:
@@ -200,7 +201,7 @@ class Leadership(Role[int]):
                 probe("producer.duplicate_answered")
                 return original
             self.transactions.check(header)
-        if (error := self.blocker(header.size_bytes, acks_all=acks_all)) is not None:
+        if (error := self.reserve_write(header.size_bytes, acks_all=acks_all)) is not None:
             raise error
         if self.guard is not None:
             self.guard.reserve((batch, header))
@@ -213,8 +214,8 @@ class Leadership(Role[int]):
                 return queue.blocker()
         return None
 
-    def blocker(self, size_bytes: int, *, acks_all: bool) -> LogClusterError | None:
-        """Return why the partition accepts no writes now, or None after reserving disk space for one.
+    def reserve_write(self, size_bytes: int, *, acks_all: bool) -> LogClusterError | None:
+        """Reserve disk space for a write and return None, or return why the partition accepts no writes now.
 
         The errors, in order:
             TopicReadOnly: the topic belongs to a standby.

@@ -161,7 +161,7 @@ class Partition:
         following.set_copy_throttle(copy_throttle)
         return following
 
-    def stand_by(self, leader_id: int | None = None, leader_epoch: int | None = None) -> None:
+    def clear_role(self, leader_id: int | None = None, leader_epoch: int | None = None) -> None:
         """Neither lead nor follow, because the partition has no leader or this replica is being removed."""
         self._change_role(Role(leader_id, leader_epoch))
 

@@ -424,7 +424,7 @@ class ReplicaManager:
         """
         self._roles.close()
         for partition in list(self.hosted):
-            partition.stand_by(partition.role.leader_id)
+            partition.clear_role(partition.role.leader_id)
         # ablation close-after-truncation: skip
         await self.log_changes.stop()
         await self.flusher.stop()

@@ -305,7 +305,7 @@ class RoleChanges:
                 self._hosted.catch_up_config(partition, topic)
             self._lead(partition, registration)
         elif registration.leader_id is None:
-            partition.stand_by(None, registration.leader_epoch)
+            partition.clear_role(None, registration.leader_epoch)
             self._events.without_leader(partition.replica, registration.leader_epoch)
             self.on_leaderless(partition.topic_id_partition)
         else:
@@ -317,7 +317,7 @@ class RoleChanges:
 
     def _stop_hosting(self, partition: Partition | None, registration: PartitionRegistration) -> None:
         if partition is not None:
-            partition.stand_by(registration.leader_id, registration.leader_epoch)
+            partition.clear_role(registration.leader_id, registration.leader_epoch)
             self._hosted.remove(partition)
 
     def _may_lack_tombstones(self, partition: Partition, registration: PartitionRegistration) -> bool:
@@ -348,7 +348,7 @@ class RoleChanges:
             # would no longer identify one record, so the controller must assign a new epoch.
             epoch = registration.leader_epoch
             log.error("leading_twice_refused", partition=str(partition.topic_partition), leader_epoch=epoch)
-            partition.stand_by(None, epoch)
+            partition.clear_role(None, epoch)
             return
         if is_new and partition.replica.contradicts_remote():
             self._continue_after_remote(partition, registration)
@@ -375,7 +375,7 @@ class RoleChanges:
         offset = partition.replica.remote.covered_offset
         name, end_offset = str(partition.topic_partition), partition.log.log_end_offset
         log.warning("log_restarted_after_remote", partition=name, from_offset=end_offset, to_offset=offset)
-        partition.stand_by(self._broker_id, partition.role.leader_epoch)
+        partition.clear_role(self._broker_id, partition.role.leader_epoch)
         truncation = partition.log.begin_restart(offset)
 
         def complete() -> None:

@@ -36,7 +36,7 @@ from logcluster.broker.replication.replica import Replica
 from logcluster.broker.replication.truncation_guard import guard_truncation, note_refusal, truncates_compacted_records
 from logcluster.core.metadata.image import MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
-from logcluster.core.replication.follower import FollowerDecision, Refuse, Restart, Resubscribe, Truncate
+from logcluster.core.replication.follower import DiscardLog, FollowerDecision, Refuse, Resubscribe, Truncate
 from logcluster.model.backoff import doubled_ms
 from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.epochs import EpochEnd
@@ -639,10 +639,10 @@ class ReplicaStream:
                     self._log_truncation(following, decision)
                     failpoint("replication.follower.before_truncate")
                     if truncates_compacted_records(following, decision, data, host.image, host.broker_id):
-                        following.restart_at(0)
+                        following.discard_log(0)
                     else:
                         following.truncate_to(decision.offset)
-                case Restart():
+                case DiscardLog():
                     log.info(
                         "log_restarted",
                         partition=str(following.replica.topic_partition),
@@ -652,7 +652,7 @@ class ReplicaStream:
                         to_offset=decision.offset,
                     )
                     failpoint("replication.follower.before_restart")
-                    following.restart_at(decision.offset, data.producers)
+                    following.discard_log(decision.offset, data.producers)
                 case Refuse():
                     if note_refusal(following, decision):
                         self._host.note_refusal(following.replica.topic_id_partition)

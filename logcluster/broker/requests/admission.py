@@ -1,13 +1,16 @@
 """Decides whether the leader appends a client's batch.
 
 `Admission.admit` runs in the same turn of the event loop as the append. It shows, in order, every way in which the
-state of the partition can refuse a batch. Add a new limit there. Two rules then hold for it without further code:
+state of the partition can refuse a batch. Add a new limit there, as an error that is raised. Two rules then hold for
+it without further code:
 
 - It never refuses a duplicate, so a batch that is in the log never gets its definite error (P9).
 - If its error is retriable, the producer's later batches cannot overtake the refused one (P4).
 
 Only valid requests get that far: `ProduceHandler` has checked the caller's rights and storage quota, the batch's format
 and its key mapping on arrival. docs/protocol/producer.md lists both stages.
+
+Records with a message ID do not come here: `leases.deduplication` builds their batches, and calls `Leadership.append`.
 """
 
 from __future__ import annotations
@@ -114,7 +117,7 @@ class Admission:
             if is_idempotent and not continues_pending and (original := replica.find_duplicate(header)) is not None:
                 return original
 
-            # 2. Limits. A new one goes here, and raises its error.
+            # 2. Limits. A new one goes here. It must raise its error: only those are remembered for step 3.
             if leadership.full_queues and (error := leadership.full_queue_error(batch.call.user)):
                 raise error
             if batch.keys is not None and batch.keys.has_keyless:
@@ -136,7 +139,8 @@ class Admission:
                     leadership.transactions.check(header)
 
             # 5. Whether the partition accepts writes at all: read-only, being deleted, disk space, in-sync replicas.
-            if error := leadership.blocker(header.size_bytes, acks_all=batch.acks_all):
+            # Every batch gets the same error while that lasts, so it is returned and not remembered.
+            if error := leadership.reserve_write(header.size_bytes, acks_all=batch.acks_all):
                 return error
 
             # 6. The length of a queue. It comes last, because it reserves space.
@@ -197,6 +201,6 @@ def _cause_of_gap(leadership: Leadership, batch: IncomingBatch, *, can_miss_gap:
     return (
         leadership.full_queue_error(batch.call.user)
         or (_previous_attempt_error(batch) if can_miss_gap else None)
-        or leadership.blocker(0, acks_all=batch.acks_all)
+        or leadership.reserve_write(0, acks_all=batch.acks_all)
         or (None if leadership.guard is None else leadership.guard.blocker())
     )

@@ -100,7 +100,7 @@ class AppendBatcher:
                     batch.call.fail(batch, outcome)
                 else:
                     probe("producer.duplicate_answered")
-                    _acknowledge(leadership, [batch], [outcome])
+                    _await_commit(leadership, [batch], [outcome])
             _write(pending)
 
 
@@ -116,13 +116,13 @@ def _write(pending: PendingWrite) -> None:
     except Exception as error:  # noqa: BLE001 - after a bug, the other batches must still get a response
         failure = client_error(error)
     else:
-        _acknowledge(leadership, batches, positions)
+        _await_commit(leadership, batches, positions)
         return
     for batch in batches:
         batch.call.fail(batch, failure)
 
 
-def _acknowledge(leadership: Leadership, batches: list[IncomingBatch], positions: list[Appended]) -> None:
+def _await_commit(leadership: Leadership, batches: list[IncomingBatch], positions: list[Appended]) -> None:
     """Give stored batches their positions, and complete them once they have the requested acknowledgements."""
     replica = leadership.replica
     log_start_offset = replica.start_offset

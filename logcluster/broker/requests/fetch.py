@@ -14,7 +14,7 @@ on those: it sends the consumer back to the leader.
 Records in the object store are loaded in the background. The fetch waits for them as for new records, so they never
 delay its other partitions.
 
-On a broker that may have been fenced, a wait that finds no records ends early and fails (`replication.isolation`).
+On a broker that may have been fenced, a wait that finds no records ends early and fails (`replication.cut_off_errors`).
 
 Source: KIP-320 (epochs), KIP-207, KIP-392 (followers).
 """
@@ -29,9 +29,9 @@ from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from logcluster.broker.queues.bodies import SMALL_SIZE_BYTES, is_behind
+from logcluster.broker.replication.cut_off_errors import refuse_idle_reader
 from logcluster.broker.replication.follower_reads import FollowerReads
 from logcluster.broker.replication.following import Following
-from logcluster.broker.replication.isolation import refuse_idle_reader
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.reads import read_cached, read_local, remote_source

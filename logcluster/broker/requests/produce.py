@@ -2,14 +2,15 @@
 
 A listener opens a `ProduceCall`, appends its batches, and ends it. Each batch passes three stages:
 
-1. `ProduceHandler` checks the request on arrival: the caller's rights, the leader, and the batch's format and records.
+1. `ProduceHandler` checks the request on arrival: the caller's rights, the storage quota, the leader, and the batch's
+   size, format and records. The listener applies the caller's rate quotas, as its protocol requires.
    Validating a large batch, or adding the partition to a transaction, defers the batch (`batch_checks`).
 2. `Admission.admit` checks it against the partition's state, and detects duplicates.
 3. `AppendBatcher` writes it, and completes it when it has the requested acknowledgements.
 
 The batches of one producer and partition stay in order through all stages. Batches remain opaque bytes; typed records
 are packed into a batch here. An error applies only to its partition.
-An appended batch never gets a definite error (P9).
+An attempt that has appended its batch never gets a definite error (guarantee P9 in docs/promises.md).
 """
 
 from __future__ import annotations
@@ -111,8 +112,8 @@ class ProduceHandler:
         self._new_logs = new_logs
         self._image = image
         self._may_be_replaced = may_be_replaced
-        self.is_held: Callable[[str], bool] = lambda _: False
-        """See `LogTopics.is_held`."""
+        self.is_paused: Callable[[str], bool] = lambda _: False
+        """Whether a protocol has paused a topic with added partitions, until it has read the older records."""
         self._joiner = joiner or TransactionJoiner(None, clock=clock)
         self._refusals = refusals
         self._access = access
@@ -154,7 +155,7 @@ class ProduceHandler:
             on_error: called as soon as a batch fails, before or after its append.
             on_end: called once, when all batches are complete, possibly before `ProduceCall.end` returns.
             acks_all: complete a batch when every in-sync replica has it, instead of when the leader has.
-                None means True, except in topics with `leader.acks.enable`.
+                None is Kafka's `acks=1`, which means True except in topics with `leader.acks.enable`.
             timeout_ms: how long the replicas may take; 0 for the default.
             transactional_id: identifies the transaction of the batches; empty if they are not transactional.
             is_announced: the producer has added the partitions to its transaction; see `TransactionJoiner.join`.
@@ -295,7 +296,7 @@ class ProduceHandler:
                 outdated_count=batch.partition_count,
             )
         # A transaction is not paused, because the pause waits for its end.
-        if self.is_held(topic.name) and not is_transactional and not _is_duplicate(batch, replica):
+        if self.is_paused(topic.name) and not is_transactional and not _is_duplicate(batch, replica):
             raise LeaderNotAvailable(f"topic {topic.name!r} is paused until its earlier MQTT messages have been read")
 
     def _must_wait_for_files(self, replica: Replica) -> bool:

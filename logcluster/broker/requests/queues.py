@@ -18,7 +18,7 @@ from logcluster.broker.queues.partition_driver import Notify
 from logcluster.broker.queues.responses import AcquiredPart, Limits, ResponseBuilder
 from logcluster.broker.queues.sessions import Connection, HeldRange, OpenSession
 from logcluster.broker.queues.worker_descriptions import DescribedSession
-from logcluster.broker.replication.isolation import refuse_idle_reader
+from logcluster.broker.replication.cut_off_errors import refuse_idle_reader
 from logcluster.broker.requests.access import Access, Operation
 from logcluster.broker.requests.audit import audited
 from logcluster.broker.requests.groups import may_see_group
@@ -335,7 +335,7 @@ class QueueWorker:
         self._queues.leadership(item)
 
     def check_idle_partition(self, item: NamesPartition) -> None:
-        """As `check_partition` after a wait that found no records; also see `replication.isolation`."""
+        """As `check_partition` after a wait that found no records; also see `replication.cut_off_errors`."""
         self.check_partition(item)
         if self._queues.environment.may_be_fenced():
             refuse_idle_reader(self._queues.leadership(item))

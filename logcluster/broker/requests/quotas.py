@@ -1,7 +1,7 @@
 """Computes how long to throttle callers that exceed their quotas on this broker.
 
-The request is still served, and the response contains the time to wait before the next one (KIP-219). Nodes are
-never throttled. In a cluster without quotas, the only cost is checking one flag.
+Normally the request is still served, and the response contains the time to wait before the next one (KIP-219). Nodes
+are never throttled. In a cluster without quotas, the only cost is checking one flag.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from logcluster.runtime.processor import IdleProcessor, Processor
 
 Result = TypeVar("Result")
 PRODUCE_WAIT_MS_MAX: Final = 30_000
-"""Who brings records although he would have to wait longer is refused: he did not listen, or has not been told yet."""
+"""A producer with a longer throttle time is refused, because it is not waiting as it was told to."""
 HOLD_MS_MAX: Final = 10_000
-"""An answer to who is over quota, and does not slow down by itself, comes so much later at most."""
+"""The longest delay of a response to a client that is over quota and does not throttle itself."""
 FETCH_HOLD_MS_MAX: Final = 500
-"""Who asks for records too early waits so long for an empty answer."""
+"""The longest delay of the empty response to a consumer that fetches while it is throttled."""
 REQUEST_WAIT_MS_MAX: Final = 1_000
-"""For the time of requests nobody waits longer at once, as in Kafka: heartbeats must get through."""
+"""The longest throttle time for request time, as in Kafka, because heartbeats must get through."""
 CONNECTION_WAIT_MS_MAX: Final = 10_000
-"""Who would have to wait longer is refused instead: connections that wait take places."""
+"""A connection that would have to wait longer is refused, because it occupies a slot meanwhile."""
 
 
 class FetchAllowance(NamedTuple):

@@ -74,5 +74,5 @@ def _frees_space(request: AlterTopicConfig, image: MetadataImage) -> bool:
 def _limits(config: TopicConfig) -> list[float]:
     """The lower each of these is, the less the topic keeps on the brokers' disks."""
     limits = (getattr(config, name) for name in _RETENTION_FIELDS)
-    switches = (config.is_deleted, config.is_compacted, config.remote_storage_enable)
+    switches = (config.has_delete_policy, config.is_compacted, config.remote_storage_enable)
     return [*(math.inf if limit is None else limit for limit in limits), *(not is_on for is_on in switches)]

@@ -34,6 +34,7 @@ class _Entry:
     disputes: bool
     """The replica refuses to follow the leader, or refused to follow the last one."""
     is_torn: bool
+    """Recovery has cut an incomplete write from the end of the log."""
 
 
 class LogReports:
@@ -126,7 +127,10 @@ class LogReports:
     def choose(
         self, partition: PartitionRegistration, eligible: Sequence[int], active: Set[int], *, may_wait: bool
     ) -> int | None:
-        """Return the replica that should lead, or None if no eligible one is active or the election must wait."""
+        """Return the replica that should lead, or None if no eligible one is active or the election must wait.
+
+        The choice is remembered as an election.
+        """
         chosen = self._choose(partition, eligible, active, may_wait=may_wait)
         if chosen is not None and self._initial.partition(partition.topic_id, partition.partition) is not None:
             self._elected_partitions.add((partition.topic_id, partition.partition))

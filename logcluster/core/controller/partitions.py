@@ -3,10 +3,14 @@
 Every change of a partition goes through `change_partition`. The caller supplies the new ISR, and this module
 decides the ELR, leader and epochs together, so that no code path can omit a rule.
 
-Election order: the current leader while it is in sync and active; the ISR in assignment order; if the ISR is
-empty, the ELR; if that is also empty, the last known leader, or a sole replica whose log is back; then, only
-if the topic allows it, the best active replica that a move is not adding. An inactive replica is never elected
-(KAFKA-19522).
+Election order; an inactive replica is never elected (KAFKA-19522):
+
+1. If in sync: the preferred replica when the caller asks for it, and otherwise the current leader.
+2. The ISR in assignment order. Impaired, draining and full brokers come last.
+3. If the ISR is empty, the ELR, or another replica whose log extends the best eligible one (`log_reports`).
+4. If that is also empty, the last known leader, or a sole replica whose log is back. With `flush.mode=async`, these
+   may have lost their page cache, so the election counts as unclean whatever the topic allows.
+5. Only if the topic or an operator allows unclean elections, the best active replica that a move is not adding.
 
 ELR: while fewer than min(min.insync.replicas, replication factor) are in sync, the high watermark does not advance,
 so a replica that leaves the ISR then has all committed records. The ELR is cleared when enough replicas are in sync
@@ -27,8 +31,8 @@ progress that it reported in this epoch must not readmit its new, empty log. For
 epoch has the same effect (KIP-903).
 
 Moves: the change that leaves every adding replica and enough target replicas in sync also completes the move.
-Dropping a replica increases the leader epoch, as removing a damaged one does. So does a new effective minimum: a
-leader learns its ISR from responses too, and must not commit with an ISR that it judges by the old minimum.
+Dropping a replica increases the leader epoch, as removing a damaged one does. So does a move that changes the effective
+minimum, because a leader of release 0.14.0 would judge the ISR in a response by the old one.
 """
 
 from __future__ import annotations

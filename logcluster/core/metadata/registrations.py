@@ -85,7 +85,8 @@ class PartitionRegistration:
     def history_epoch(self) -> int:
         """The leader epoch from which on every committed record must survive.
 
-        An operator may have given up earlier ones, by an unclean election or by rebuilding the quorum.
+        An unclean election or a rebuilt quorum may have given up earlier ones. With `flush.mode=async`, electing the
+        last known leader after a crash also counts as unclean.
         """
         return max(self.unclean_epoch, self.leader_epoch - self.leader_epoch % EPOCHS_PER_REBUILD)
 

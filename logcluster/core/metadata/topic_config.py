@@ -422,12 +422,12 @@ class TopicConfig:
 
     @property
     def is_compacted(self) -> bool:
-        """Whether records go that have a newer one of their key."""
+        """Whether compaction removes the records that have a newer one with the same key."""
         return "compact" in self.cleanup_policy
 
     @property
-    def is_deleted(self) -> bool:
-        """Whether records go by time and size."""
+    def has_delete_policy(self) -> bool:
+        """Whether retention deletes records by age and size."""
         return "delete" in self.cleanup_policy
 
     @property

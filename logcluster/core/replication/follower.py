@@ -7,7 +7,8 @@ lower of the two logs' end offsets for that epoch (KIP-101). If it does not know
 its own largest older one (KIP-279). It then subscribes again, until the logs agree.
 
 This removes only records that the new leader lacks. After a clean election, those were never committed (see `leader`).
-If a truncation would nevertheless remove committed records, `guard` refuses it, unless an operator gave them up.
+If a truncation would nevertheless remove committed records, `guard` refuses it, unless an unclean election or
+a rebuilt quorum has given them up.
 
 A follower never truncates to its high watermark. That is the leader's, capped at the follower's log end offset, and it
 arrives late: records above it may already be acknowledged. It decreases only with a truncation.
@@ -43,7 +44,7 @@ class Truncate:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Restart:
+class DiscardLog:
     """Discard the log and start at `offset`, because the leader no longer has the next records."""
 
     offset: int
@@ -62,7 +63,7 @@ class Refuse:
     holds_leader_log: bool
 
 
-FollowerDecision = Truncate | Restart | Resubscribe | Refuse
+FollowerDecision = Truncate | DiscardLog | Resubscribe | Refuse
 
 
 class FollowerState:
@@ -105,7 +106,7 @@ class FollowerState:
         offset, _ = history.truncation_offset(leader_end, log_end_offset)
         if offset < log_start_offset:
             probe("replication.follower.diverged_below_log_start")
-            return Restart(offset=leader_end.end_offset)
+            return DiscardLog(offset=leader_end.end_offset)
         if offset >= log_end_offset:
             probe("replication.follower.divergence_overtaken")
             return Resubscribe()
@@ -125,7 +126,7 @@ class FollowerState:
             return self._truncate(leader_log_end_offset)
         if log_end_offset <= leader_log_start_offset:
             probe("replication.follower.restarted_at_leader_start")
-            return Restart(offset=leader_log_start_offset)
+            return DiscardLog(offset=leader_log_start_offset)
         return Resubscribe()
 
     def guard(
@@ -143,7 +144,7 @@ class FollowerState:
             history_epoch: see `PartitionRegistration`. Records of earlier epochs may have been given up.
         """
         # ablation truncation-refused: True
-        if not isinstance(decision, Truncate | Restart):
+        if not isinstance(decision, Truncate | DiscardLog):
             return decision
         if self.high_watermark <= max(decision.offset, log_start_offset):
             return decision

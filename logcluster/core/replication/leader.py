@@ -1,9 +1,10 @@
 """The leader of a partition: when its high watermark advances, and when its ISR changes.
 
 A record is committed when the high watermark passes it. Only then is a write with `acks=all` acknowledged, and only
-then can consumers read the record. The high watermark is the lowest *reported offset* of the leader and the *maximal
-ISR*. It advances only while the committed ISR has its minimum size, never decreases, and never passes the log end
-offset. Every replica that a clean election can choose therefore has every committed record.
+then can consumers read the record. The high watermark is the lowest *reported offset* of the leader, the *maximal
+ISR*, and any caught-up replica that is about to join. It advances only while the committed ISR has its minimum size,
+never decreases, and never passes the log end offset. Every replica that a clean election can choose therefore has
+every committed record.
 
 A replica's reported offset is its flushed offset with `flush.mode=sync`, and its log end offset with `async`. This
 module treats both alike, also when it decides which replicas may join the ISR.

@@ -191,7 +191,7 @@ class Broker:
 
     def restart(self) -> None:
         """The process ends as by a kill, and another one opens the log."""
-        self.partition.stand_by()
+        self.partition.clear_role()
         self.partition.log.close(clean=False)
         self.partition = self._open(ProducerStates())
 

@@ -158,7 +158,7 @@ def keys_moved(leader):
 
 def paused(leader):
     leader.patch.setattr(leader.topic, "expansions", ((99,),))
-    leader.patch.setattr(leader.handler, "is_held", lambda _: True)
+    leader.patch.setattr(leader.handler, "is_paused", lambda _: True)
 
 
 def owner_of_full_queue(leader):
@@ -334,7 +334,7 @@ async def test_a_fenced_producer_is_told_so_before_any_limit(row):
     assert await row.leader.send(Batch(0)) == [0]
     row.cause()
     (outcome,) = await row.leader.send(replace(row.faulty(1), epoch=0))
-    is_checked_on_arrival = row.duplicate == SAME or row.leader.handler.is_held("orders")
+    is_checked_on_arrival = row.duplicate == SAME or row.leader.handler.is_paused("orders")
     assert outcome == row.outcome(SAME if is_checked_on_arrival else errors.InvalidProducerEpoch)
 
 

@@ -95,7 +95,7 @@ async def test_a_new_stream_subscribes_only_after_the_truncation(host):
 @pytest.mark.fails_without("deletion-after-truncation")
 async def test_a_deleted_topic_leaves_nothing_of_a_restarting_log(host):
     log = partition(host).log
-    partition(host).role.restart_at(50)
+    partition(host).role.discard_log(50)
     await host.settle()
     host.commit(RemoveTopicRecord(topic_id=TOPIC_ID))
     await host.settle()
@@ -142,7 +142,7 @@ async def test_records_are_flushed_after_a_refused_truncation(host):
     following, log = partition(host).role, partition(host).log
     following.append(replicated(b"unflushed", base_offset=12))
     host.disk.fail_next("open", errno.ENOSPC, path_contains="checkpoint")
-    following.restart_at(50)
+    following.discard_log(50)
     await host.settle()
     await release(host)
     assert (log.flushed_offset, log.log_end_offset, log.failure) == (13, 13, None)

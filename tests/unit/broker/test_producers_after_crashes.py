@@ -105,7 +105,7 @@ async def test_a_restarted_log_never_exists_without_the_leaders_producers(old, s
     disk = SimulatedDisk()
     partition = follower(disk, *old)
     states = states_of(disk)
-    partition.role.restart_at(start_offset, leaders.encode_snapshot(start_offset))
+    partition.role.discard_log(start_offset, leaders.encode_snapshot(start_offset))
     partition.role.append(batch(10, 9, count=3))
     flush(partition)
     assert_retry_is_recognized(states, 5)

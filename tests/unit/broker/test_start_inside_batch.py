@@ -42,7 +42,7 @@ def starting_over(disk: SimulatedDisk | None = None) -> Partition:
     """A follower that was told to begin at 13, and got the batch that holds it."""
     partition, _ = make_partition(make_log(disk))
     partition.follow(registration(2, leader_epoch=3), FakeStream())
-    partition.role.restart_at(13)
+    partition.role.discard_log(13)
     partition.role.append(BATCH + replicated(b"after", base_offset=50, leader_epoch=3))
     return partition
 
@@ -129,7 +129,7 @@ async def test_a_restart_between_the_new_first_segment_and_the_batch_begins_agai
     disk = SimulatedDisk()
     partition, _ = make_partition(make_log(disk))
     partition.follow(registration(2, leader_epoch=3), FakeStream())
-    partition.role.restart_at(13)
+    partition.role.discard_log(13)
     partition.log.truncate_fully_and_start_at(10)
     partition.log.close(clean=False)
     log = reopened(disk, recovery_point=0, log_start_offset=13)
@@ -140,7 +140,7 @@ async def test_a_restart_between_the_new_first_segment_and_the_batch_begins_agai
 async def test_a_batch_that_ends_before_the_start_is_refused(end: int) -> None:
     partition, _ = make_partition()
     partition.follow(registration(2), FakeStream())
-    partition.role.restart_at(13)
+    partition.role.discard_log(13)
     values = [b"x"] * (end - 10)
     with pytest.raises(CorruptMessage):
         partition.role.append(replicated(*values, base_offset=10))
@@ -160,7 +160,7 @@ async def test_a_log_that_holds_something_takes_no_batch_that_begins_below_its_e
 async def test_damage_in_the_first_batch_leaves_the_empty_log_alone() -> None:
     partition, _ = make_partition()
     partition.follow(registration(2, leader_epoch=3), FakeStream())
-    partition.role.restart_at(13)
+    partition.role.discard_log(13)
     damaged = bytearray(BATCH)
     damaged[-1] ^= 1
     with pytest.raises(CorruptMessage):

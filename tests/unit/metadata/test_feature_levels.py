@@ -70,7 +70,7 @@ def test_a_raise_to_an_unknown_level_is_refused_whatever_version_its_entry_state
 )
 def test_cleanup_policies_read_as_in_kafka(text: str, is_compacted: bool, is_deleted: bool) -> None:
     config = TopicConfig.from_overrides({"cleanup.policy": text})
-    assert (config.is_compacted, config.is_deleted) == (is_compacted, is_deleted)
+    assert (config.is_compacted, config.has_delete_policy) == (is_compacted, is_deleted)
 
 
 @pytest.mark.parametrize("text", ["", "compress", "compact;delete", "compact,"])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logcluster.core.replication.follower import FollowerState, Refuse, Restart, Resubscribe, Truncate
+from logcluster.core.replication.follower import DiscardLog, FollowerState, Refuse, Resubscribe, Truncate
 from logcluster.model.epochs import EpochEnd, LeaderEpochHistory
 from logcluster.model.invariants import InvariantViolation
 
@@ -59,14 +59,14 @@ def test_divergence_before_the_log_start_starts_over() -> None:
     decision = make_follower().on_diverging_epoch(
         EpochEnd(1, 6), LeaderEpochHistory([(3, 10)]), log_start_offset=10, log_end_offset=12
     )
-    assert decision == Restart(offset=6)
+    assert decision == DiscardLog(offset=6)
 
 
 @pytest.mark.parametrize(
     ("own_end", "decision"),
     [
         (30, Truncate(offset=20, is_below_high_watermark=False)),
-        (3, Restart(offset=10)),
+        (3, DiscardLog(offset=10)),
         (15, Resubscribe()),
     ],
 )
@@ -86,16 +86,16 @@ def test_check_notices_a_high_watermark_beyond_the_log() -> None:
     ("decision", "log_start_offset", "history_epoch", "is_refused"),
     [
         (Truncate(offset=9, is_below_high_watermark=True), 0, 2, True),
-        (Restart(offset=3), 5, 0, True),
+        (DiscardLog(offset=3), 5, 0, True),
         (Truncate(offset=10, is_below_high_watermark=False), 0, 0, False),
-        (Restart(offset=20), 0, 0, False),
-        (Restart(offset=3), 10, 0, False),
+        (DiscardLog(offset=20), 0, 0, False),
+        (DiscardLog(offset=3), 10, 0, False),
         (Truncate(offset=9, is_below_high_watermark=True), 0, 3, False),
     ],
     ids=["truncation", "restart", "uncommitted", "deleted-by-the-leader", "nothing-committed", "unclean-election"],
 )
 def test_committed_records_are_discarded_only_after_an_unclean_election(
-    decision: Truncate | Restart, log_start_offset: int, history_epoch: int, is_refused: bool
+    decision: Truncate | DiscardLog, log_start_offset: int, history_epoch: int, is_refused: bool
 ) -> None:
     guarded = make_follower(high_watermark=10).guard(
         decision,

@@ -284,7 +284,7 @@ class AdminRequests:
         self._access.check(caller, Operation.DELETE_RECORDS, topic)
         with audited(caller, "delete_records", f"{topic}-{partition}", before_offset=before_offset):
             found = self._loader.image.topic_by_name(topic) if obeys_cleanup_policy else None
-            if found is not None and not is_internal(topic) and not found.settings.is_deleted:
+            if found is not None and not is_internal(topic) and not found.settings.has_delete_policy:
                 raise InvalidConfig(
                     f"the cleanup.policy of {topic!r} does not allow deleting records",
                     hint="set cleanup.policy to delete or compact,delete first",

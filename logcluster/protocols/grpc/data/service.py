@@ -152,7 +152,7 @@ class DataServicer(data_pb2_grpc.DataServiceServicer):
             acks_all=acks_all,
             timeout_ms=request.timeout_ms,
             transactional_id=request.transactional_id,
-            on_append=_acknowledge,
+            on_append=_record_position,
         )
         return call, response
 
@@ -382,7 +382,7 @@ def _respond_after_throttle(
     asyncio.get_running_loop().call_later(hold_ms / 1000, answer)
 
 
-def _acknowledge(batch: IncomingBatch) -> None:
+def _record_position(batch: IncomingBatch) -> None:
     ack = batch.part
     ack.base_offset, ack.log_append_time_ms, ack.log_start_offset = batch.position
 

@@ -76,7 +76,7 @@ class MqttSessions(Component):
         self.runtimes = {name: store.runtime(MqttCoordinator(name), ChangeCodec()) for name in partitions}
         topics = LogTopics(environment, context.admin, list(self.internal_topics.values()), self._scope)
         context.access.mqtt_record_check = topics.record_check
-        context.produce.is_held = topics.is_held
+        context.produce.is_paused = topics.is_paused
         reads = LogReads(environment, context.fetch, context.offsets)
         feed = Feed(environment, topics, reads, Unpacker(disk=context.disk, turns=context.turns), self._scope)
         topics.wait_for_readers = feed.catch_up

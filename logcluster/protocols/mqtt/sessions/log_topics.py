@@ -170,7 +170,7 @@ class LogTopics:
             return None
         return partial(self.map.check_record, name)
 
-    def is_held(self, name: str) -> bool:
+    def is_paused(self, name: str) -> bool:
         """Whether other producers' records for this topic must wait like new MQTT messages; see `Handover`."""
         return self.is_moving and name in self.map.topics
 

@@ -238,7 +238,7 @@ async def test_another_replica_object_of_the_same_partition_gets_another_shard()
         await asked
         await broker.pass_time()
         broker.hosted[0] = make_partition(broker.clock, index=0)
-        roles.partition.stand_by()
+        roles.partition.clear_role()
         await broker.pass_time(500)
         broker.lead(0, 7)
         await broker.pass_time()

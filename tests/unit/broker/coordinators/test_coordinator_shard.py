@@ -307,14 +307,14 @@ async def test_everybody_who_waits_is_told_when_a_leadership_ends(how: str) -> N
         if how == "deposed":
             bench.follow(2)
         elif how == "no leader":
-            bench.partition.stand_by()
+            bench.partition.clear_role()
         elif how == "elected again":
             bench.lead(2)
         elif how == "not hosted":
             bench.is_hosted = False
-            bench.partition.stand_by()
+            bench.partition.clear_role()
         else:
-            bench.partition.stand_by()
+            bench.partition.clear_role()
             bench.disk.release()
             await bench.scope.close()
         await bench.pass_time()
@@ -366,7 +366,7 @@ async def test_a_shard_that_is_not_followed_any_more_serves_no_later_leadership(
     async with Bench() as bench:
         await bench.serve(1)
         bench.is_hosted = False
-        bench.partition.stand_by()
+        bench.partition.clear_role()
         await bench.pass_time()
         bench.lead(2)
         assert bench.shard.state == "standby"

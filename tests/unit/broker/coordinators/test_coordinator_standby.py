@@ -150,7 +150,7 @@ async def test_a_position_in_an_epoch_that_the_log_knows_otherwise_is_not_believ
     """What the store has was overwritten: the log was cut, and other records stand at these offsets."""
     bench = Bench()
     await store_of_an_earlier_process(bench)
-    bench.partition.role.restart_at(0)
+    bench.partition.role.discard_log(0)
     bench.follow(2)
     bench.replicate(*[(b"c/%d" % number, b"1") for number in range(5)], epoch=2)
     standby = bench.shard.standby
@@ -166,7 +166,7 @@ async def test_a_position_in_an_epoch_that_the_log_knows_otherwise_is_not_believ
 async def test_a_position_beyond_the_end_of_the_log_is_not_believed() -> None:
     bench = Bench()
     await store_of_an_earlier_process(bench)
-    bench.partition.role.restart_at(0)
+    bench.partition.role.discard_log(0)
     bench.replicate((b"c/x", b"1"), epoch=1)
     await bench.shard.standby.open()
     assert bench.shard.standby.position.next_offset == 0

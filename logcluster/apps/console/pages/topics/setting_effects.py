@@ -58,7 +58,7 @@ def _limits(config: TopicConfig) -> tuple[int | None, int | None]:
     """The age and the size beyond which records are deleted. A restore or a standby suspends both."""
     return (
         (config.retention_ms, config.retention_bytes)
-        if config.is_deleted and not (config.restore_id or config.standby_source)
+        if config.has_delete_policy and not (config.restore_id or config.standby_source)
         else (None, None)
     )
 
