@@ -31,7 +31,7 @@ from logcluster.runtime.clock import SystemClock
 from logcluster.runtime.step_runner import run_in_turns
 
 _TESTS: Final = Path(__file__).parents[3] / "tests"
-RECORDED: Final = (_TESTS / "golden/kafka/frames.jsonl", _TESTS / "unit/api/kafka/described_frames.jsonl")
+RECORDED: Final = (_TESTS / "golden/kafka/frames.jsonl", _TESTS / "unit/protocols/kafka/described_frames.jsonl")
 """What real clients have sent."""
 
 

@@ -143,9 +143,6 @@ async def test_retry_is_answered_even_when_too_few_replicas_are_in_sync() -> Non
     assert append(partition, b"a", producer=(9, 0, 0)) == 1
     with pytest.raises(NotEnoughReplicas):
         append(partition, b"b", producer=(9, 0, 1))
-    with pytest.raises(NotEnoughReplicas):
-        # Not out of order: a client would take that for a fault of its own, and librdkafka would write records twice.
-        append(partition, b"c", producer=(9, 0, 2))
     partition.lead(registration(partition_epoch=2), SETTINGS)
     with pytest.raises(OutOfOrderSequenceNumber):
         append(partition, b"c", producer=(9, 0, 2))

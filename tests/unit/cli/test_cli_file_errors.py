@@ -23,7 +23,8 @@ FULL = "/dev/full"
 
 PRINTING = """
 import sys
-from logcluster.cli.command import OutputFormat, Settings, run_reporting
+from logcluster.cli.command import run_reporting
+from logcluster.cli.global_options import OutputFormat, Settings
 import typer
 settings = Settings(output=OutputFormat(sys.argv[1]))
 def work():

@@ -202,7 +202,7 @@ def test_a_leader_that_waits_for_too_few() -> None:
     async def act(scene: Scene) -> None:
         leader = scene.replica(scene.leader).leader
         assert leader is not None
-        leader._in_sync_remotes = leader._in_sync_remotes[:1]
+        leader._maximal_isr_remotes = leader._maximal_isr_remotes[:1]
         scene.invariants.at_checkpoint()
 
     assert "isr-divergence" in found(act)
