@@ -3,7 +3,7 @@
     python bench/calls.py                                    # this checkout
     python bench/calls.py COMMIT . --loads 100:sync --functions 40
 
-The brokers run in the simulator of each version, from 0.13.0 on. In each round, every caller writes a keyed 1 KiB
+The brokers run in the simulator of each version, from 0.14.0 on. In each round, every caller writes a keyed 1 KiB
 record to a random partition. As in franz-go, each leader gets one idempotent Kafka request with a batch per partition.
 
 What the simulator replaces is not counted: the event loop, sockets, disk threads and files. A resumed coroutine counts

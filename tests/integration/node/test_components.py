@@ -14,7 +14,6 @@ import grpc
 import pytest
 from echo_component import ECHO_METHOD, Echo
 
-import logcluster.node
 from logcluster.component_list import COMPONENTS, on_brokers
 from logcluster.config import load
 from logcluster.model.errors import InvalidConfig
@@ -125,12 +124,12 @@ async def test_a_dedicated_controller_omits_the_components_of_brokers(tmp_path, 
 
 
 def test_the_node_class_names_no_feature():
-    source = inspect.getsource(logcluster.node)
+    source = inspect.getsource(Node)
     assert re.findall(r"(?i)group|transaction|queue|schedule|kafka", source) == []
 
 
-def test_importing_the_node_does_not_load_the_kafka_listener():
-    program = "import sys, logcluster.node; print([name for name in sys.modules if 'api.kafka' in name])"
+def test_importing_the_components_does_not_load_the_kafka_listener():
+    program = "import sys, logcluster.component_list; print([name for name in sys.modules if '.kafka' in name])"
     assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout == "[]\n"
 
 

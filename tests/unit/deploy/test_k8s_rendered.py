@@ -25,12 +25,12 @@ from support.cluster.pod_support import (
     render,
 )
 
-from logcluster import node
 from logcluster.cli.app import app
 from logcluster.cli.values import duration_ms
 from logcluster.config import load
 from logcluster.config.node import NodeConfig
 from logcluster.node.component import DRAIN_GRACE_MS
+from logcluster.node.node import SHUTDOWN_TIMEOUT_MS
 from logcluster.node.quorum import RESIGN_TIMEOUT_MS
 from logcluster.node.status.observer import NodeObserver
 
@@ -234,7 +234,7 @@ def test_the_grace_period_covers_all_that_a_stop_may_take(name: str) -> None:
     for pod in all_pods(name):
         words = pod.container["lifecycle"]["preStop"]["exec"]["command"]
         waits_ms = duration_ms(words[words.index("--timeout") + 1])
-        stops_ms = node.SHUTDOWN_TIMEOUT_MS + RESIGN_TIMEOUT_MS + 2 * DRAIN_GRACE_MS
+        stops_ms = SHUTDOWN_TIMEOUT_MS + RESIGN_TIMEOUT_MS + 2 * DRAIN_GRACE_MS
         assert pod.spec["terminationGracePeriodSeconds"] * 1000 >= waits_ms + stops_ms + 30_000
 
 
