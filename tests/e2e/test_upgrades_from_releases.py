@@ -298,7 +298,7 @@ from pathlib import Path
 
 import logcluster
 from compatibility import stored_state
-from logcluster.testing.devcluster import processes
+from logcluster.devcluster import processes  # its place in the release
 
 assert not logcluster.__file__.startswith(sys.argv[1] + "/logcluster/")
 processes.logcluster = types.SimpleNamespace(__file__=sys.argv[1] + "/logcluster/__init__.py")

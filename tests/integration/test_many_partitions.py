@@ -192,7 +192,7 @@ async def test_messages_that_arrive_together_are_replicated_in_many_turns(
         assert stored(world[2].partition(leadership.replica.index).log) == stored(leadership.replica.log)
 
     taken: list[object] = []
-    monkeypatch.setattr(Leadership, "on_replica_report", lambda *arguments: taken.append(arguments))
+    monkeypatch.setattr(Leadership, "on_replica_report", lambda *arguments, **_: taken.append(arguments))
     reports = [(one.subscriptions[2].handle, 1 + rounds, 1 + rounds, 0) for one in led]
     for _ in range(2 * rounds):
         feed.stream.deliver(encode_reports(reports, 0))

@@ -47,12 +47,13 @@ from logcluster.__main__ import main
 try:
     main()
 finally:
-    print(sorted(name for name in sys.modules if name.startswith("logcluster.cli.")), file=sys.stderr)
+    print(sorted(name for name in sys.modules if name.startswith("logcluster")), file=sys.stderr)
 """
     finished = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert "List the topics." in finished.stdout
     assert "logcluster.cli.admin.topics" in finished.stderr
-    assert not any(f"logcluster.cli.{name}'" in finished.stderr for name in ("sim", "bench", "debug", "admin.users"))
+    assert not any(f"logcluster.cli.{name}'" in finished.stderr for name in ("bench", "debug", "admin.users"))
+    assert "logcluster_sim" not in finished.stderr
 
 
 @pytest.mark.parametrize(
