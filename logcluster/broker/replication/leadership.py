@@ -243,12 +243,14 @@ class Leadership(Role[int]):
         times: Times | None = None,
         *,
         defers_send: bool = False,
+        unreserved_bytes: int = 0,
     ) -> list[Appended]:
         """Assign offsets to admitted batches, append them in one write, and notify the followers' subscriptions.
 
         Args:
             markers: the control record of each batch by producer ID, if the batches end transactions.
             defers_send: more batches will follow soon, so the followers may wait for them.
+            unreserved_bytes: the part of the batches for which `reserve_write` has not reserved disk space.
 
         Raises:
             DiskFull, LeaderNotAvailable: see `_raise_disk_full`; nothing was written.
@@ -262,6 +264,8 @@ class Leadership(Role[int]):
         append_time_ms = wall_ms if replica.stamps_append_time else -1
         data, headers = stamp_all(batches, base_offset, self.leader_epoch, append_time_ms)
         try:
+            if unreserved_bytes:
+                self._reserve_disk_space(unreserved_bytes)
             log.append(data, headers, wall_ms)
         except LogClusterError as error:
             if self.guard is not None:
@@ -275,7 +279,8 @@ class Leadership(Role[int]):
         for header in headers:
             first_offset = header.base_offset
             end_offset = first_offset + header.last_offset_delta + 1
-            appended.append(Appended(first_offset, end_offset, append_time_ms, is_duplicate=False))
+            # Calling the class would add 2 % to a leader's calls per batch.
+            appended.append(tuple.__new__(Appended, (first_offset, end_offset, append_time_ms, False)))
             if header.producer_id >= 0:
                 replica.producers.record(
                     header.producer_id,

@@ -74,6 +74,7 @@ class Replica:
         "high_watermark",
         "index",
         "initial_end_offset",
+        "is_compacted",
         "is_copying",
         "is_dirty",
         "is_internal",
@@ -182,6 +183,7 @@ class Replica:
         # ablation fsync-before-ack: False
         self.is_synced_before_report = config.flush_mode == "sync"
         self.stamps_append_time = config.message_timestamp_type == "LogAppendTime"
+        self.is_compacted = config.is_compacted
         if self.is_dirty:
             self._on_dirty()
 

@@ -15,8 +15,6 @@ Records with a message ID do not come here: `leases.deduplication` builds their 
 
 from __future__ import annotations
 
-from typing import Final
-
 from logcluster.broker.replication.leadership import Leadership
 from logcluster.broker.replication.ports import Appended, AppendGuard
 from logcluster.broker.requests.batch_keys import keyless_record
@@ -33,12 +31,9 @@ from logcluster.model.errors import (
     QueueFull,
     UnknownProducerId,
 )
-from logcluster.model.limits import KIB, SEQUENCE_MAX
+from logcluster.model.limits import SEQUENCE_MAX
 from logcluster.record.header import TRANSACTIONAL_FLAG, BatchHeader
 from logcluster.runtime.clock import Clock
-
-WRITE_SIZE_BYTES_MAX: Final = 256 * KIB
-"""The limit for batches that share a write. A larger batch is written alone."""
 
 
 class PendingWrite:
@@ -46,44 +41,32 @@ class PendingWrite:
 
     Attributes:
         wall_ms, now_ms: `stamp_ms` and the monotonic time, read once per round.
+        usual_ms: see `usual_timestamps`; set for each partition.
         leadership: the leadership that has admitted the batches; None if there are none.
         last_headers: the last pending batch of each idempotent producer.
         overflowed: the base sequence of each producer's batch for which a queue had no space in this round.
     """
 
-    __slots__ = ("batches", "last_headers", "leadership", "now_ms", "overflowed", "size_bytes", "wall_ms")
+    __slots__ = ("batches", "last_headers", "leadership", "now_ms", "overflowed", "size_bytes", "usual_ms", "wall_ms")
 
     def __init__(self, *, wall_ms: int, now_ms: int) -> None:
         self.wall_ms = wall_ms
         self.now_ms = now_ms
+        self.usual_ms = (0, -1)
         self.leadership: Leadership | None = None
         self.batches: list[IncomingBatch] = []
         self.size_bytes = 0
         self.last_headers: dict[int, BatchHeader] = {}
         self.overflowed: dict[ProducerKey, int] = {}
 
-    def can_include(self, batch: IncomingBatch) -> bool:
-        """Whether a batch can be checked and written with the pending ones. If not, those must be written first."""
-        header = batch.header
-        if batch.acks_all != self.batches[0].acks_all or self.size_bytes + header.size_bytes > WRITE_SIZE_BYTES_MAX:
-            return False
-        last = self.last_headers.get(header.producer_id)
-        return last is None or (
+    def is_continued_by(self, header: BatchHeader) -> bool:
+        """Whether a batch directly follows the last pending one of its producer."""
+        last = self.last_headers[header.producer_id]
+        return (
             header.producer_epoch == last.producer_epoch
             and header.base_sequence == advance_sequence(last.base_sequence, last.record_count)
             and not (header.attributes ^ last.attributes) & TRANSACTIONAL_FLAG
         )
-
-    def add(self, leadership: Leadership, batch: IncomingBatch) -> None:
-        header = batch.header
-        self.leadership = leadership
-        self.batches.append(batch)
-        self.size_bytes += header.size_bytes
-        if header.producer_id >= 0:
-            self.last_headers[header.producer_id] = header
-
-    def clear(self) -> None:
-        self.leadership, self.batches, self.size_bytes, self.last_headers = None, [], 0, {}
 
 
 class Admission:
@@ -102,14 +85,16 @@ class Admission:
     def admit(  # noqa: C901 - all checks, in order
         self, leadership: Leadership, batch: IncomingBatch, pending: PendingWrite
     ) -> Appended | LogClusterError | None:
-        """Check a validated batch. `pending` must be empty, or able to include it.
+        """Check a validated batch, and add it to `pending`, which must be empty or able to include it.
+
+        The usual batch calls no other function here, because each call adds 2 % to a leader's calls per batch.
 
         Returns:
-            None if the batch is to be appended, the position of the original if it is a duplicate, or its error.
+            None if the batch is admitted, the position of the original if it is a duplicate, or its error.
         """
         replica, header = leadership.replica, batch.header
         is_idempotent = header.producer_id >= 0
-        # `can_include` has compared such a batch with its predecessor, which has passed the producer's checks.
+        # `is_continued_by` has compared such a batch with its predecessor, which has passed the producer's checks.
         continues_pending = header.producer_id in pending.last_headers
         can_miss_gap = is_idempotent and replica.producers.can_miss_gap(header.producer_id)
         try:
@@ -122,7 +107,9 @@ class Admission:
                 raise error
             if batch.keys is not None and batch.keys.has_keyless:
                 raise keyless_record(replica)
-            self._timestamps.check(replica, batch, pending.wall_ms)
+            (oldest_ms, newest_ms), (min_ms, max_ms) = batch.times, pending.usual_ms
+            if oldest_ms < min_ms or newest_ms > max_ms or newest_ms != header.max_timestamp_ms:
+                self._timestamps.check(replica, batch, pending.wall_ms)
 
             # 3. Order, where the sequence cannot show that an earlier batch was refused.
             if can_miss_gap and (
@@ -140,7 +127,8 @@ class Admission:
 
             # 5. Whether the partition accepts writes at all: read-only, being deleted, disk space, in-sync replicas.
             # Every batch gets the same error while that lasts, so it is returned and not remembered.
-            if error := leadership.reserve_write(header.size_bytes, acks_all=batch.acks_all):
+            # The batches of one write share this check.
+            if not pending.batches and (error := leadership.reserve_write(header.size_bytes, acks_all=batch.acks_all)):
                 return error
 
             # 6. The length of a queue. It comes last, because it reserves space.
@@ -156,6 +144,11 @@ class Admission:
             return refusal.with_traceback(None)
         if can_miss_gap:
             self._refused.record(_key(leadership, header), header.base_sequence, None, pending.now_ms)
+        pending.leadership = leadership
+        pending.batches.append(batch)
+        pending.size_bytes += header.size_bytes
+        if is_idempotent:
+            pending.last_headers[header.producer_id] = batch.header
         return None
 
     def _charge_new_producer(self, leadership: Leadership, batch: IncomingBatch, now_ms: int) -> None:

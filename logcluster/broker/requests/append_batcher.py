@@ -19,9 +19,11 @@ from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.ports import Appended
 from logcluster.broker.requests.admission import Admission, PendingWrite
 from logcluster.broker.requests.batch_checks import client_error
+from logcluster.broker.requests.batch_times import usual_timestamps
 from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.model.caller import Caller
 from logcluster.model.errors import LogClusterError
+from logcluster.model.limits import KIB
 from logcluster.model.probes import probe
 from logcluster.record.header_filter import HeaderFilter
 from logcluster.runtime.clock import Clock
@@ -32,6 +34,8 @@ NEW_LOG_COST: Final = 600
 """The `LoopBudget` cost of a log's first batch, which creates a directory and a file."""
 PARTITIONS_PER_ROUND: Final = 100
 """Each partition takes a write, and may have to open its file. One message to a follower holds this many."""
+WRITE_SIZE_BYTES_MAX: Final = 256 * KIB
+"""The limit for batches that share a write. A larger batch is written alone."""
 LATENESS_MS_MAX: Final = 20
 """How late a batch may time out because it shares its wait with later batches."""
 
@@ -84,22 +88,30 @@ class AppendBatcher:
     def _append(self, waiting: dict[Partition, list[IncomingBatch]]) -> None:
         pending = PendingWrite(wall_ms=stamp_ms(self._clock), now_ms=self._clock.monotonic_ms())
         for partition, batches in waiting.items():
+            pending.usual_ms = usual_timestamps(partition.replica, pending.wall_ms)
             for batch in batches:
-                if pending.batches and not pending.can_include(batch):
+                header = batch.header
+                if pending.batches and (
+                    batch.acks_all != pending.batches[0].acks_all
+                    or pending.size_bytes + header.size_bytes > WRITE_SIZE_BYTES_MAX
+                    or (header.producer_id in pending.last_headers and not pending.is_continued_by(header))
+                ):
                     _write(pending)
                 try:
-                    leadership = partition.require_leader(batch.leader_epoch)
+                    leadership = pending.leadership
+                    if leadership is None or batch.leader_epoch not in (None, leadership.leader_epoch):
+                        leadership = partition.require_leader(batch.leader_epoch)
                     outcome = self._admission.admit(leadership, batch, pending)
                 except Exception as error:  # noqa: BLE001 - after a bug, the other batches must still get a response
                     outcome = client_error(error)
                 if outcome is None:
-                    pending.add(leadership, batch)
                     continue
                 _write(pending)
                 if isinstance(outcome, LogClusterError):
                     batch.call.fail(batch, outcome)
                 else:
                     probe("producer.duplicate_answered")
+                    assert leadership is not None
                     _await_commit(leadership, [batch], [outcome])
             _write(pending)
 
@@ -109,10 +121,13 @@ def _write(pending: PendingWrite) -> None:
     leadership, batches = pending.leadership, pending.batches
     if leadership is None:
         return
-    pending.clear()
+    unreserved_bytes = pending.size_bytes - batches[0].header.size_bytes  # `admit` has reserved space for the first
+    pending.leadership, pending.batches, pending.size_bytes, pending.last_headers = None, [], 0, {}
     contents = [(batch.data, batch.header) for batch in batches]
     try:
-        positions = leadership.write_all(contents, times=(pending.wall_ms, pending.now_ms))
+        positions = leadership.write_all(
+            contents, times=(pending.wall_ms, pending.now_ms), unreserved_bytes=unreserved_bytes
+        )
     except Exception as error:  # noqa: BLE001 - after a bug, the other batches must still get a response
         failure = client_error(error)
     else:

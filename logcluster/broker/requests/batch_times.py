@@ -19,6 +19,13 @@ WARNING_INTERVAL_MS: Final = 600_000
 WARNINGS_PER_INTERVAL_MAX: Final = 20
 
 
+def usual_timestamps(replica: Replica, wall_ms: int) -> tuple[int, int]:
+    """Return the lowest and the highest timestamp for which `TimestampChecks` neither refuses nor warns."""
+    config = replica.config
+    after_ms = min(config.message_timestamp_after_max_ms, AHEAD_WARNING_MS)
+    return max(0, wall_ms - config.message_timestamp_before_max_ms), wall_ms + after_ms
+
+
 class TimestampChecks:
     """Applies the topics' limits on timestamps. Warns of those far in the future, once per topic and interval."""
 

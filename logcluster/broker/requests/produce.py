@@ -210,22 +210,38 @@ class ProduceHandler:
             except LogClusterError as error:
                 call.refuse(batch, error if restate is None else restate(batch, error))
 
-    def receive(self, call: ProduceCall, batch: IncomingBatch, target: Target) -> None:
-        """Validate an authorized batch and add it to this round, or defer it until the remaining work is done."""
+    def receive(self, call: ProduceCall, batch: IncomingBatch, target: Target) -> None:  # noqa: C901
+        """Validate an authorized batch and add it to this round, or defer it until the remaining work is done.
+
+        It is one function, because each further call adds 2 % to a leader's calls per batch.
+        """
         partition, header_filter, _ = target
         leadership = partition.require_leader(batch.leader_epoch)
-        replica, log = leadership.replica, partition.log
+        replica, log, checks = leadership.replica, partition.log, self._checks
+        remaining: Prepare | None
         batch.call = call
         batch.acks_all = not replica.config.leader_acks_enable if call.acks_all is None else call.acks_all
         if not batch.acks_all and self._may_be_replaced(partition.topic_id_partition):
             raise NotLeaderOrFollower("the leader is cut off from the other brokers, and would lose the records")
-        batch.keys = KeyWatch() if replica.config.is_compacted else None
+        batch.keys = KeyWatch() if replica.is_compacted else None
         creates_log = log.log_end_offset == log.log_start_offset and self._appends.creates_log(partition)
         if batch.records is None:
             size_bytes = len(batch.data)
             call.size_bytes += size_bytes
-            remaining = self._validate(batch, leadership, creates_log=creates_log)
-            producer_id = batch.header.producer_id
+            if not size_bytes:
+                raise InvalidRequest("a produce request must contain a batch or at least one record")
+            batch.header = header = validate_batch(batch.data, size_bytes_max=replica.config.max_message_bytes)
+            producer_id = header.producer_id
+            if header.attributes & TRANSACTIONAL_FLAG or call.transactional_id:
+                check_transactional(header, call.transactional_id, acks_all=batch.acks_all)
+                self._access.check(call.caller, Operation.WRITE_TRANSACTIONAL_ID, call.transactional_id)
+            if batch.partition_count:
+                self._check_key_mapping(batch, leadership)
+            is_busy = (checks.turns.is_full or checks.queues) and checks.is_busy(replica, producer_id)
+            if is_busy or (creates_log and self._must_wait_for_files(replica)):
+                remaining = partial(self._validate_deferred, batch, replica)
+            else:
+                remaining = checks.begin(batch)
         else:
             if call.transactional_id:
                 raise InvalidRequest("transactional records must be sent as a record batch")
@@ -256,21 +272,6 @@ class ProduceHandler:
                 waiting_size_bytes_max=WAITING_SIZE_BYTES_MAX if call.transactional_id else None,
             )
         call.pending_count += 1
-
-    def _validate(self, batch: IncomingBatch, leadership: Leadership, *, creates_log: bool) -> Prepare | None:
-        """Validate the header of an encoded batch, and its records if that is quick. Returns the remaining work."""
-        call, replica, checks = batch.call, leadership.replica, self._checks
-        if not batch.data:
-            raise InvalidRequest("a produce request must contain a batch or at least one record")
-        batch.header = header = validate_batch(batch.data, size_bytes_max=replica.config.max_message_bytes)
-        if header.attributes & TRANSACTIONAL_FLAG or call.transactional_id:
-            check_transactional(header, call.transactional_id, acks_all=batch.acks_all)
-            self._access.check(call.caller, Operation.WRITE_TRANSACTIONAL_ID, call.transactional_id)
-        if batch.partition_count:
-            self._check_key_mapping(batch, leadership)
-        if checks.is_busy(replica, header.producer_id) or (creates_log and self._must_wait_for_files(replica)):
-            return partial(self._validate_deferred, batch, replica)
-        return checks.begin(batch)
 
     def _check_key_mapping(self, batch: IncomingBatch, leadership: Leadership) -> None:
         """Refuse a batch whose keys were mapped to partitions before the topic grew, or while it is paused for that.
@@ -394,7 +395,7 @@ def _is_duplicate(batch: IncomingBatch, replica: Replica) -> bool:
 
 def _set_packed(batch: IncomingBatch, data: bytes, replica: Replica) -> None:
     batch.data, batch.header = data, validate_batch(data, size_bytes_max=replica.config.max_message_bytes)
-    batch.keys = KeyWatch() if replica.config.is_compacted else None
+    batch.keys = KeyWatch() if replica.is_compacted else None
 
 
 def _build(builder: BatchBuilder, producer: ProducerSequence) -> bytes:

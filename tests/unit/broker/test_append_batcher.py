@@ -11,7 +11,7 @@ import pytest
 from support.broker.produce_broker import NOW_MS, Broker, batch
 
 from logcluster.broker.requests.access import Access
-from logcluster.broker.requests.admission import WRITE_SIZE_BYTES_MAX
+from logcluster.broker.requests.append_batcher import WRITE_SIZE_BYTES_MAX
 from logcluster.broker.requests.batch_checks import BatchChecks
 from logcluster.broker.requests.batch_times import TimestampChecks
 from logcluster.broker.requests.produce import ProduceHandler
@@ -210,5 +210,6 @@ async def test_a_bug_that_one_batch_meets_is_told_to_its_client_only(monkeypatch
         if len(seen) == 1:
             raise ZeroDivisionError
 
+    monkeypatch.setattr("logcluster.broker.requests.append_batcher.usual_timestamps", lambda *_: (0, -1))  # check all
     monkeypatch.setattr(TimestampChecks, "check", fail_once)
     assert await produce_together(broker, batch(NOW_MS), batch(NOW_MS)) == [UnknownServerError, 0]

@@ -81,7 +81,9 @@ class Leader(Broker):
         return self.partition.require_leader()
 
     def configure(self, key, value):
-        self.patch.setattr(self.partition.replica, "config", TopicConfig.from_overrides(self.overrides | {key: value}))
+        config = TopicConfig.from_overrides(self.overrides | {key: value})
+        self.patch.setattr(self.partition.replica, "config", config)
+        self.patch.setattr(self.partition.replica, "is_compacted", config.is_compacted)
 
     def limit_queue(self, limits, length, *, is_exact=True):
         replica = self.partition.replica
@@ -367,7 +369,8 @@ async def test_a_batch_that_was_not_written_takes_no_space_in_a_queue():
 
 
 @pytest.mark.fails_without("refused-producer-order")
-async def test_a_new_limit_spares_duplicates_and_keeps_the_order():
+async def test_a_new_limit_spares_duplicates_and_keeps_the_order(monkeypatch):
+    monkeypatch.setattr("logcluster.broker.requests.append_batcher.usual_timestamps", lambda *_: (0, -1))  # check all
     leader = Leader("native")
     with mock.patch.object(TimestampChecks, "check", side_effect=errors.Overloaded):
         assert await leader.send(Batch(0)) == [errors.Overloaded]
