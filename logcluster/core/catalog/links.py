@@ -19,6 +19,8 @@ class Graph(Protocol):
 
     def queue(self, virtual_host: str, name: str, /) -> NamedQueue | None: ...
 
+    def queues_in(self, virtual_host: str, /) -> Iterable[NamedQueue]: ...
+
     def bindings_from(self, exchange: Exchange, /) -> Iterable[Binding]: ...
 
 
@@ -48,7 +50,7 @@ def destination_of(graph: Graph, entry: Binding | Exchange | NamedQueue) -> Name
         return graph.exchange(host, entry.destination)
     if isinstance(entry, Exchange):
         return graph.exchange(host, entry.alternate) if entry.alternate else None
-    name = entry.options.dead_letter_exchange
-    if name == DEFAULT_EXCHANGE:
-        return graph.queue(host, entry.options.dead_letter_routing_key or "")
+    name, key = entry.options.dead_letter_exchange, entry.options.dead_letter_routing_key
+    if name == DEFAULT_EXCHANGE and key is not None:
+        return graph.queue(host, key)
     return None if name is None else graph.exchange(host, name)

@@ -18,7 +18,15 @@ from logcluster.core.metadata.group_config import dead_letter_topic
 from logcluster.model.authors import AUTHORS_SEPARATOR, principal_of
 from logcluster.model.principals import principal_key
 from logcluster.model.queues import QueuePolicy
-from logcluster.model.routing.entries import DELAYED_MESSAGE, Binding, Exchange, NamedQueue, Table, resource_name
+from logcluster.model.routing.entries import (
+    DEFAULT_EXCHANGE,
+    DELAYED_MESSAGE,
+    Binding,
+    Exchange,
+    NamedQueue,
+    Table,
+    resource_name,
+)
 from logcluster.model.routing.holding import holding_name
 
 MARKED_SOURCES_MAX: Final = 32
@@ -201,6 +209,8 @@ class Lockouts:
         return fed
 
     def _successors(self, entry: Exchange | NamedQueue) -> list[Exchange | NamedQueue]:
+        if isinstance(entry, Exchange) and entry.name == DEFAULT_EXCHANGE:
+            return list(self._graph.queues_in(entry.virtual_host))
         found = [destination_of(self._graph, entry)]
         if isinstance(entry, Exchange):
             found += [destination_of(self._graph, binding) for binding in self._graph.bindings_from(entry)]

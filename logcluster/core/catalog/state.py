@@ -25,6 +25,7 @@ from logcluster.core.catalog.sizes import memory_of, size_of
 from logcluster.core.catalog.validation import predeclared
 from logcluster.core.rights.pools import Account, Pool
 from logcluster.model.routing.entries import Binding, Exchange, NamedQueue, Owner, Policy
+from logcluster.model.routing.holding import is_holding
 
 Keys: TypeAlias = dict[bytes, None]
 """An ordered set of entry keys."""
@@ -97,6 +98,10 @@ class CatalogState:
         """Return a queue, even if it is pending."""
         entry = self.entries.get(queue_key(virtual_host, name))
         return entry if isinstance(entry, NamedQueue) else None
+
+    def queues_in(self, virtual_host: str) -> Iterator[NamedQueue]:
+        entries = map(self.entries.get, self.members.get(key_of(VirtualHost(virtual_host)), ()))
+        return (entry for entry in entries if isinstance(entry, NamedQueue) and not is_holding(entry.name))
 
     def cloud_queue(self, name: str) -> CloudEntry | None:
         """Return a cloud queue, unless it is pending."""

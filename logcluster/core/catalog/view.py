@@ -94,6 +94,9 @@ class RoutingView:
     def queue(self, virtual_host: str, name: str) -> NamedQueue | None:
         return self._queues.get((virtual_host, name))
 
+    def queues_in(self, virtual_host: str) -> Iterable[NamedQueue]:
+        return (queue for queue in self._queues.values() if queue.virtual_host == virtual_host)
+
     def target(self, virtual_host: str, name: str) -> NamedQueue | None:
         return self._queues_like(name).get((virtual_host, name))
 

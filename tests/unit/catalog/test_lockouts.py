@@ -89,6 +89,19 @@ def test_a_lockout_passes_along_a_chain_of_deleted_queues(catalog):
     assert not catalog.is_locked("amqp.later")
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_dead_letters_that_keep_their_keys_lock_every_queue_of_the_virtual_host(catalog, is_deleted):
+    catalog.rules.create_virtual_host("other")
+    catalog.rules.finish_creation(catalog.rules.declare_queue(NamedQueue(virtual_host="other", name="far")), b"far")
+    catalog.queue("named-by-a-key")
+    catalog.queue("own", "payroll", author=ANN, dead_letters="")
+    if is_deleted:
+        catalog.delete("own")
+    assert catalog.is_locked("amqp.named-by-a-key") and not catalog.is_locked("amqp-other.far")
+    catalog.queue("later")
+    assert catalog.is_locked("amqp.later") is not is_deleted
+
+
 def test_the_topic_of_a_deleted_queue_is_locked_until_a_new_queue_has_replaced_it(catalog):
     catalog.queue("own", "payroll", author=ANN)
     catalog.delete("own")
