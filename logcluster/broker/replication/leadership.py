@@ -519,6 +519,7 @@ class Leadership(Role[int]):
         state.min_in_sync_replicas = self.replica.config.min_insync_replicas
         if state.on_local_report(self.replica.reported_offset, now_ms) or state.recheck(now_ms):
             self._on_high_watermark()
+        self._fail_waiters_if_under_min_isr()
 
     def on_isr_committed(self) -> None:
         """Act on an in-sync set that the controller has confirmed, and that `state` has already applied."""

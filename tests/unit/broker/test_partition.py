@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -25,6 +26,7 @@ from support.broker.partitions import (
 from logcluster.broker.replication.commit_waiters import CommitWaiters
 from logcluster.broker.replication.partition import Partition
 from logcluster.broker.replication.producer_recovery import load_producers
+from logcluster.core.metadata.topic_config import TopicConfig
 from logcluster.core.replication.producer_state import ProducerStates
 from logcluster.model.errors import (
     CorruptLog,
@@ -33,6 +35,7 @@ from logcluster.model.errors import (
     FencedLeaderEpoch,
     LogClusterError,
     NotEnoughReplicas,
+    NotEnoughReplicasAfterAppend,
     NotLeaderOrFollower,
     OutOfOrderSequenceNumber,
     RequestTimedOut,
@@ -82,6 +85,14 @@ async def test_append_counts_only_once_it_is_on_disk() -> None:
     assert partition.high_watermark == partition.log.high_watermark == 1
     assert wait_committed(partition, 1, 0) is None
     partition.check()
+
+
+async def test_raising_the_minimum_above_the_in_sync_set_fails_waiting_writes() -> None:
+    partition, _ = make_partition(min_insync_replicas="1")
+    partition.lead(registration(in_sync=(1,)), replace(SETTINGS, min_in_sync_replicas=1))
+    waiting = wait_committed(partition, append(partition, b"a"), 10**12)
+    partition.set_config(TopicConfig.from_overrides({"min.insync.replicas": "2"}))
+    assert isinstance(waiting.exception(), NotEnoughReplicasAfterAppend)
 
 
 async def test_followers_are_told_of_appends_and_of_the_high_watermark() -> None:
