@@ -42,14 +42,13 @@ class TimestampChecks:
             return
         before_max_ms = replica.config.message_timestamp_before_max_ms
         after_max_ms = replica.config.message_timestamp_after_max_ms
-        oldest_ms, newest_ms = batch.times
-        min_ms, max_ms = max(0, wall_ms - before_max_ms), wall_ms + after_max_ms
-        if oldest_ms < min_ms or newest_ms > max_ms:
-            try:
-                check_times(batch.times, wall_ms, before_max_ms, after_max_ms)  # accepts records without a timestamp
-            except InvalidTimestamp as error:
-                error.facts["timestamp_min_ms"], error.facts["timestamp_max_ms"] = min_ms, max_ms
-                raise
+        try:
+            check_times(batch.times, wall_ms, before_max_ms, after_max_ms)
+        except InvalidTimestamp as error:
+            error.facts["timestamp_min_ms"] = max(0, wall_ms - before_max_ms)
+            error.facts["timestamp_max_ms"] = wall_ms + after_max_ms
+            raise
+        _, newest_ms = batch.times
         if newest_ms != batch.header.max_timestamp_ms:
             batch.data, batch.header = correct_newest(batch.data, batch.header, batch.times)
         if newest_ms - wall_ms > AHEAD_WARNING_MS and self._rate_limit.is_due(replica.topic):

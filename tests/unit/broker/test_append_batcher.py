@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import weakref
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -18,7 +19,9 @@ from logcluster.broker.requests.produce import ProduceHandler
 from logcluster.broker.requests.produce_call import IncomingBatch
 from logcluster.core.metadata.image import EMPTY
 from logcluster.model.caller import NOBODY
+from logcluster.model.disk_space_level import DiskSpaceLevel
 from logcluster.model.errors import (
+    DiskFull,
     LogClusterError,
     NotEnoughReplicas,
     OutOfOrderSequenceNumber,
@@ -88,6 +91,20 @@ async def test_batches_of_one_turn_are_written_at_once(appends: Appends) -> None
     assert await produce_together(broker, batch(NOW_MS), batch(NOW_MS, NOW_MS), batch(NOW_MS)) == [0, 1, 3]
     assert await produce_together(broker, batch(NOW_MS)) == [4]
     assert appends.sizes == [3, 1]
+
+
+async def test_a_write_whose_later_batches_find_the_disk_full_stores_none_of_them(appends: Appends) -> None:
+    broker, taken = Broker(orders=ASYNC), []
+    batches = [sequence(0), sequence(1), sequence(2)]
+
+    def take(size_bytes):
+        taken.append(size_bytes)
+        return DiskSpaceLevel.FULL if len(taken) == 2 else DiskSpaceLevel.PLENTY
+
+    broker.partitions["orders"].replica.space = SimpleNamespace(take=take, lacks_inodes=False)
+    assert await produce_together(broker, *batches) == [DiskFull] * 3
+    assert sum(taken) == sum(map(len, batches)) and appends.sizes == []
+    assert await produce_together(broker, *batches) == [0, 1, 2]
 
 
 async def test_all_of_them_are_appended_before_the_turn_sends_anything() -> None:

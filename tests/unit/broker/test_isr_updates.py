@@ -7,12 +7,14 @@ from collections.abc import Callable
 
 import pytest
 from support.broker.leaping_clock import LeapingClock
-from support.broker.partitions import SETTINGS, make_partition, registration
+from support.broker.partitions import SETTINGS, TOPIC_ID, append, flush, make_partition, registration, report
 
 from logcluster.broker.replication.isr_updates import IsrUpdates
 from logcluster.broker.replication.partition import Partition
+from logcluster.core.controller.requests import AlterPartitionResult
 from logcluster.core.replication.in_sync import ProposalKind
 from logcluster.model.errors import Disconnected, IneligibleReplica
+from logcluster.node.services.controller_service import _alter_partition_result
 from logcluster.runtime.scope import TaskScope
 from logcluster.wire.gen.logcluster.internal.v1 import controller_pb2 as pb
 from logcluster.wire.status import error_detail
@@ -100,6 +102,27 @@ async def test_a_refusal_of_the_only_copy_needs_no_settling() -> None:
     assert partition.leader is not None
     assert partition.leader.pending is None
     assert partition.leader.maximal_in_sync_replicas == (1,)
+
+
+@pytest.mark.parametrize(("has_eligible_replicas", "high_watermark"), [(False, 1), (True, 0)])
+async def test_a_response_with_eligible_replicas_stops_commits(has_eligible_replicas, high_watermark) -> None:
+    def respond(item, result):
+        decided = AlterPartitionResult(
+            topic_id=TOPIC_ID,
+            partition=0,
+            leader_id=1,
+            leader_epoch=item.leader_epoch,
+            partition_epoch=item.partition_epoch + 1,
+            in_sync_replicas=(1, 2),
+            has_eligible_replicas=has_eligible_replicas,
+        )
+        result.CopyFrom(_alter_partition_result(decided))
+
+    partition = newcomer()
+    await until(ScriptedController(respond), partition)
+    report(partition, append(partition, b"a"))
+    flush(partition)
+    assert partition.high_watermark == high_watermark
 
 
 async def test_what_became_of_a_proposal_is_told_once(caplog: pytest.LogCaptureFixture) -> None:
