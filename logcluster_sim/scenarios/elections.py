@@ -10,7 +10,7 @@ from typing import Final
 
 from logcluster_sim.ablations import ABLATIONS
 from logcluster_sim.scenarios.scenario import Scenario
-from logcluster_sim.scenarios.stage import Stage, StageOptions
+from logcluster_sim.scenarios.stage import SHORT_WAITS, Stage, StageOptions
 
 SHORT_LAG: Final = StageOptions(settings={"broker.replica_lag_time_max_ms": 300})
 
@@ -131,6 +131,20 @@ async def _joins_at_a_stale_high_watermark(stage: Stage) -> None:
     await stage.wait_until(lambda: laggard in stage.in_sync("orders"), "the lagging replica is in sync")
 
 
+async def _minimum_raised_unseen(stage: Stage) -> None:
+    leader, follower, laggard, *_quorum = stage.others(stage.controller())
+    await stage.create_topic("orders", [leader, follower, laggard])
+    writer = await stage.writer(delivery_timeout_ms=1_500)
+    await stage.send(writer, "orders")
+    stage.stall_metadata(leader)
+    await stage.ask(lambda client: client.admin.alter_topic("orders", {"min.insync.replicas": "3"}))
+    stage.cut(leader, laggard)
+    doubtful = writer.send("orders")
+    await stage.wait_until(lambda: doubtful.is_done, "an outcome is known")
+    stage.crash(leader, follower)
+    await stage.wait_until(lambda: stage.leader_of("orders") == laggard, "the eligible replica is the leader")
+
+
 SCENARIOS: Final = (
     Scenario(
         name="last-replica-standing",
@@ -204,5 +218,15 @@ SCENARIOS: Final = (
         expected=frozenset({"isr-member-incomplete"}),
         play=_joins_at_a_stale_high_watermark,
         options=replace(SHORT_LAG, brokers=4),
+    ),
+    Scenario(
+        name="minimum-raised-unseen",
+        title="A leader commits by the old min.insync.replicas, while the new one keeps a removed replica eligible",
+        source="KIP-966",
+        safeguard="a leader commits nothing after a response that reports eligible replicas, until its metadata has it",
+        ablation="freeze-by-response",
+        expected=frozenset({"lost-write"}),
+        play=_minimum_raised_unseen,
+        options=StageOptions(brokers=5, settings=SHORT_WAITS),
     ),
 )

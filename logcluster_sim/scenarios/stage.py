@@ -470,6 +470,12 @@ class Stage:
         """From now on let every operation of a disk take as long."""
         self.machine(node).disk_latency_ms = (delay_ms, delay_ms)
 
+    def stall_metadata(self, node: int) -> None:
+        """Let a broker apply no further metadata until it restarts. Its heartbeats and other requests continue."""
+        running = self.machine(node).node
+        assert running is not None
+        running.loader.applying = lambda entries: iter(())  # type: ignore[method-assign]
+
     def link(self, source: Place, target: Place) -> Link:
         """The way from one place to another."""
         return self.world.network.link(_host(source), _host(target))

@@ -535,6 +535,7 @@ class LeaderState:
             return AlterReaction.IGNORED, False
         if self._possibly_added and partition_epoch == self.partition_epoch:
             self._backoff_until_ms = now_ms + PROPOSAL_BACKOFF_MS
+        # ablation freeze-by-response: False
         self._is_frozen_by_response = has_eligible_replicas
         self._apply_committed_isr(partition_epoch, in_sync_replicas, is_recovering)
         return AlterReaction.APPLIED, self._maybe_advance_high_watermark(now_ms)
