@@ -22,6 +22,8 @@ ROOT: Final = HERE.parents[1]
 BUILD_OUTPUTS: Final = frozenset({"node_modules", "target", "build", "dist"})
 BUILT: Final = Path(sys.prefix) / "foreign-clients"
 BUILD_TIMEOUT_S: Final = 600
+OLDER_PYTHON: Final = "3.11"
+"""The last version on which the older Python libraries can be installed and imported."""
 
 
 class Unavailable(Exception):
@@ -163,10 +165,15 @@ def _older_java(version: str) -> ForeignKind:
 
 
 def _older_python(kind: str, package: str, version: str) -> ForeignKind:
-    step = (sys.executable, "-m", "pip", "install", "--only-binary=:all:", "--target=.", f"{package}=={version}")
-    return ForeignKind(
-        f"{kind}-{version}", lambda built: ("env", f"PYTHONPATH={built}", *KINDS[kind].make()), steps=(step,)
-    )
+    python = f"python{OLDER_PYTHON}"
+
+    def command(built: Path) -> Sequence[str]:
+        _, *arguments = KINDS[kind].make()
+        return ("env", f"PYTHONPATH={built}", python, *arguments)
+
+    options = (f"--python-version={OLDER_PYTHON}", "--only-binary=:all:", "--target=.")
+    step = (sys.executable, "-m", "pip", "install", *options, f"{package}=={version}")
+    return ForeignKind(f"{kind}-{version}", command, tools=(python,), steps=(step,))
 
 
 _OLDER_KINDS: Final = (
