@@ -144,7 +144,9 @@ class BackupWorkload:
                 world.timeline.note("backing-up")
                 for protocol in self._protocols:
                     protocol.begin()
-                facts = await create_backup(client, self._store, timeout_ms=STALL_MS)
+                # An excused topic may have lost a partition, which rightly fails every backup that includes it.
+                excused = self._ledger.excused_topics()
+                facts = await create_backup(client, self._store, exclude=excused, timeout_ms=STALL_MS)
                 for protocol in self._protocols:
                     protocol.end()
         except LogClusterError as error:
