@@ -474,7 +474,7 @@ class Stage:
         """Let a broker apply no further metadata until it restarts. Its heartbeats and other requests continue."""
         running = self.machine(node).node
         assert running is not None
-        running.loader.applying = lambda entries: iter(())  # type: ignore[method-assign]
+        running.loader.applying = lambda entries: (0 for _ in entries)  # type: ignore[method-assign]
 
     def link(self, source: Place, target: Place) -> Link:
         """The way from one place to another."""
