@@ -261,6 +261,13 @@ def test_deleting_a_queue_does_not_release_its_dead_letters(deletion, topic, tmp
     with_teams()(script)(tmp_path)
 
 
+@with_teams()
+async def test_dead_letters_for_the_default_exchange_are_locked_in_the_queue_of_their_key(teams):
+    session = await subscribe_with_dead_letters(teams, exchange="")
+    await teams.root.admin.routing.declare_queue(NamedQueue(name="key"))
+    await check_lockout_outlives(teams, "amqp.key", lambda: teams.on(0, session.delete_queue("own")))
+
+
 POLICY_CHANGES = {
     "replaced": lambda routing: routing.set_policy(dead_letter_policy("amq.fanout")),
     "deleted": lambda routing: routing.delete_policy("p"),
