@@ -190,6 +190,7 @@ class QueueProgress:
             is unknown, and -1 while they are being changed.
         is_ordered: the latest workers received the records in the order of their keys.
         is_restored: the queue has been restored, and its length limit has not been applied since.
+        author: the user who has last consumed, on whose behalf dead letters are copied; see `model.authors`.
     """
 
     start_offset: int
@@ -207,6 +208,7 @@ class QueueProgress:
     message_ttl_ms: int = 0
     is_ordered: bool = False
     is_restored: bool = False
+    author: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

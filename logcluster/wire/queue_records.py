@@ -112,6 +112,7 @@ def progress_to_message(progress: QueueProgress) -> pb.QueueProgressValue:
         message_ttl_ms=progress.message_ttl_ms,
         is_ordered=progress.is_ordered,
         is_restored=progress.is_restored,
+        author=progress.author,
         dead_letters=None
         if letters is None
         else pb.DeadLetterBatch(
@@ -148,6 +149,7 @@ def progress_from_message(message: pb.QueueProgressValue) -> QueueProgress:
         message_ttl_ms=message.message_ttl_ms,
         is_ordered=message.is_ordered,
         is_restored=message.is_restored,
+        author=message.author,
         dead_letters=None
         if letters is None
         else DeadLetterBatch(

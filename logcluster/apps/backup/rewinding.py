@@ -119,6 +119,7 @@ class Rewind:
                     first_partition_count=progress.first_partition_count,
                     reserved_offset=max(progress.reserved_offset, progress.start_offset),
                     is_ordered=progress.is_ordered,
+                    author=progress.author,
                 )
             else:
                 ahead.add(repr(group))

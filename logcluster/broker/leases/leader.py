@@ -131,7 +131,7 @@ class LeaseLeader:
     async def await_available(self, request: pb.AwaitAvailableRequest, timeout_ms: int) -> pb.AwaitAvailableResponse:
         """Wait until records can be leased. Cancellation: atomic."""
         self._queues.environment.on_lease_request(request.queue.group, request.wait_ms)
-        queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
+        queue = self._open(request.queue)
         queue.note_receiver(request.wait_ms)
         await queue.require_core(timeout_ms=timeout_ms)
         await queue.changed.until(lambda: queue.is_over or queue.share(1), request.wait_ms)
@@ -270,21 +270,24 @@ class LeaseLeader:
 
     async def purge(self, request: pb.PurgeUnfinishedRequest, timeout_ms: int) -> pb.PurgeUnfinishedResponse:
         """Finish all records that no worker's session holds. Cancellation: it may be done."""
-        queue = self._queues.open(request.queue.group, request.queue, request.queue.user)
+        queue = self._open(request.queue)
         remaining_ms = await waiting.prepare_purge(queue, self._queues.environment, timeout_ms=timeout_ms)
         # ablation sqs-purge-includes-leases: with includes_leased=False
         await waiting.purge(queue, self._queues.environment, timeout_ms=remaining_ms, includes_leased=True)
         return pb.PurgeUnfinishedResponse()
 
+    def _open(self, name: pb.LedPartition) -> QueuePartitionDriver:
+        return self._queues.open(name.group, name, name.user, name.author)
+
     async def _loaded(self, name: pb.LedPartition, timeout_ms: int) -> tuple[QueuePartitionDriver, QueuePartitionState]:
-        queue = self._queues.open(name.group, name, name.user)
+        queue = self._open(name)
         return queue, await queue.require_core(timeout_ms=timeout_ms)
 
     async def _caught_up(
         self, name: pb.LedPartition, count: int, timeout_ms: int
     ) -> tuple[QueuePartitionDriver, QueuePartitionState]:
         """Return a queue when it has read enough records for a request, or all that there are."""
-        queue = self._queues.open(name.group, name, name.user)
+        queue = self._open(name)
         core = await queue.require_core(timeout_ms=timeout_ms)
         reader = queue.reader
         reader.follow_delay()

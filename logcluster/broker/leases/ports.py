@@ -17,6 +17,8 @@ class LeasedQueue(NamedTuple):
     topic: str
     topic_id: TopicId
     user: str = ""
+    author: str = ""
+    """See `QueueProgress`."""
 
 
 class LeasedRecord(NamedTuple):

@@ -417,7 +417,12 @@ def _split[Item](items: Iterable[Item], counts: Iterable[int]) -> list[list[Item
 
 def led_partition(queue: LeasedQueue, partition: int) -> pb.LedPartition:
     return pb.LedPartition(
-        topic=queue.topic, topic_id=queue.topic_id, partition=partition, group=queue.group, user=queue.user
+        topic=queue.topic,
+        topic_id=queue.topic_id,
+        partition=partition,
+        group=queue.group,
+        user=queue.user,
+        author=queue.author,
     )
 
 

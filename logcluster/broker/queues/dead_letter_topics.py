@@ -22,12 +22,13 @@ from logcluster.core.metadata.image import MetadataImage, TopicImage
 from logcluster.core.metadata.named_queues import is_cloud_queue, is_named_queue, is_named_queue_topic
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.model.errors import InvalidConfig, LeaderNotAvailable, QueueNotFound, TopicAlreadyExists
-from logcluster.model.ids import TopicId
+from logcluster.model.ids import TopicId, TopicPartition
 from logcluster.model.limits import BATCH_SIZE_BYTES_MAX
 from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePolicy
 
 _SETTING: Final = "dead-letter setting"
+_QUEUE_REMEDY: Final = "start a worker as a user who has it, or delete the queue"
 METADATA_TIMEOUT_MS: Final = 5_000
 TOPIC_CONFIG: Final = {"retention.ms": "-1", "max.message.bytes": str(BATCH_SIZE_BYTES_MAX)}
 """Letters wait for a person, and are a little larger than the records that they are made of."""
@@ -80,12 +81,12 @@ class DeadLetterTopics:
             is_usable = found is not None and is_named_queue_topic(name, found.config)
         return name if is_usable else parking_topic(group, name)
 
-    async def find(self, topic: str, origin_partition: int, group: str) -> DeadLetterTarget:
+    async def find(self, topic: str, origin: TopicPartition, group: str, queue_author: str = "") -> DeadLetterTarget:
         """Where letters go that come from this partition of another topic: always to the same one, so in order.
 
         Raises:
             InvalidConfig: the topic would lose letters.
-            TopicAuthorizationFailed: the user who chose the topic has lost a permission.
+            TopicAuthorizationFailed: the queue's author, or the user who chose the topic, lacks a permission.
             QueueNotFound: the group is a cloud queue whose dead-letter queue is being created or restored.
             LogClusterError: it is not there, and cannot be made now.
         Cancellation: it may be made.
@@ -96,8 +97,9 @@ class DeadLetterTopics:
         config = image.group_config(group)
         author = config.get(DEAD_LETTER_AUTHOR_KEY, "") if topic == config.get(DEAD_LETTER_TOPIC_KEY) else ""
         self.access.check_author(author, Operation.WRITE_TOPIC, topic, _SETTING)
-        if _is_cloud_group(image, group):
-            self.access.check_author(author, Operation.READ_TOPIC, group, _SETTING)
+        # Retention dead-letters every record of an unused queue, so either user could otherwise read the whole origin.
+        self.access.check_author(author, Operation.READ_TOPIC, origin.topic, _SETTING)
+        self.access.check_author(queue_author, Operation.READ_TOPIC, origin.topic, "queue", remedy=_QUEUE_REMEDY)
         if topic not in image.topic_ids:
             self.access.check_author(author, Operation.CREATE_TOPIC, topic, _SETTING)
         partitions = 1 if is_named_queue(image, group) else 0
@@ -110,7 +112,7 @@ class DeadLetterTopics:
                 ),
                 topic=topic,
             )
-        return _target(found, origin_partition)
+        return _target(found, origin.partition)
 
     def known_target(self, topic: str, origin_partition: int) -> DeadLetterTarget | None:
         """What `find` returns for a topic that exists; None for any other."""

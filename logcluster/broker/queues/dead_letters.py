@@ -27,6 +27,7 @@ from logcluster.model.errors import (
     OutOfOrderSequenceNumber,
     UnknownTopicId,
 )
+from logcluster.model.ids import TopicPartition
 from logcluster.model.limits import MIB
 from logcluster.model.probes import probe
 from logcluster.model.queues import DeadLetterBatch, QueuePartitionKey, QueueRecordState
@@ -59,6 +60,7 @@ class DeadLetterCopier:
 
     Args:
         topic: the topic of the queue.
+        author: returns the user on whose behalf the queue reads that topic.
         keep: returns when all decisions are stored, and raises if the outcome is unknown.
         on_change: called when the core has new state to store.
 
@@ -75,6 +77,7 @@ class DeadLetterCopier:
         queue: QueuePartitionKey,
         topic: str,
         topics: DeadLetterTopics,
+        author: Callable[[], str],
         clock: Clock,
         disk: DiskExecutor,
         keep: Callable[[], Awaitable[None]],
@@ -87,6 +90,7 @@ class DeadLetterCopier:
         self._queue = queue
         self._topic = topic
         self._topics = topics
+        self._author = author
         self._clock = clock
         self._disk = disk
         self._keep = keep
@@ -190,7 +194,8 @@ class DeadLetterCopier:
             # First, since the dead-letter topic may be the reason why they have waited.
             self._drop_lost(self._core.letters.waiting_offsets(LETTERS_PER_BATCH_MAX, below_offset=log_start_offset))
             return
-        target = await self._topics.find(self._target_name(), self._queue.partition, self._queue.group)
+        origin = TopicPartition(self._topic, self._queue.partition)
+        target = await self._topics.find(self._target_name(), origin, self._queue.group, self._author())
         if target != self._too_small:
             self._core.letters.resume()
         states = self._core.letters.waiting(LETTERS_PER_BATCH_MAX)

@@ -99,6 +99,8 @@ class GroupQueues:
         self.group = group
         self.consumer = ""
         """The first user who has consumed since the group was loaded."""
+        self.authors: dict[str, str] = {}
+        """By topic, the last user who has done so; see `QueueProgress.author`."""
         self.account = environment.pools["queue_workers"].account()
         self.policy = policy
         self.queues: dict[TopicIdPartition, QueuePartitionDriver] = {}
@@ -282,6 +284,7 @@ class GroupQueues:
             session_ids=lambda: self._sessions_of(replica.topic),
             credit=lambda: self._credit_for(replica.topic),
             consumer=lambda: self.consumer,
+            authors=self.authors,
             on_available=self._on_available,
             on_over=self._on_queue_over,
             reset_offset=reset_offset,
@@ -331,6 +334,8 @@ class GroupQueues:
         """
         connection = self.sessions.open(request, caller, len(self._led(request.topics)[0]))
         session = connection.session
+        if request.author:
+            self.authors.update(dict.fromkeys(request.topics, request.author))
         self._close_if_reordered()
         self.refresh()
         for key, queue in self.queues.items():

@@ -200,12 +200,16 @@ class LocalQueues:
         group.account.add(owner, group_bytes)
         return group
 
-    def _group_for(self, name: str, user: str, leadership: Leadership) -> GroupQueues:
+    def _group_for(self, name: str, leadership: Leadership, user: str, author: str) -> GroupQueues:
         """As `_admit`, but quick for a loaded queue. The broker's own requests have no user, and are not refused."""
         known = self._groups.get(name)
         if not user or (known and known.consumer and leadership.replica.topic_id_partition in known.queues):
-            return self.group(name)
-        return self._admit(name, user, (leadership,))
+            group = self.group(name)
+        else:
+            group = self._admit(name, user, (leadership,))
+        if author:
+            group.authors[leadership.replica.topic] = author
+        return group
 
     def _on_open(self, queue: QueuePartitionDriver) -> None:
         self.on_open(queue)  # may be replaced after a group was created
@@ -340,12 +344,21 @@ class LocalQueues:
         elsewhere = await self._topic_groups.find(topic_id)
         here = await self.groups_of(leadership, timeout_ms=timeout_ms)
         groups = [group for group in dict.fromkeys([*here, *elsewhere]) if group != excluded]
+        authors = {
+            group: await self._stored_author(QueuePartitionKey(group, topic_id, elsewhere[group]), timeout_ms)
+            for group in groups
+            if group not in here
+        }
         if leadership.is_over:
             raise NotLeaderOrFollower(topic=leadership.replica.topic, partition=index)
         for group in groups:
             if self._deleting.get(group, 0) > self._clock.monotonic_ms() and self.loaded(group, leadership) is None:
                 raise CoordinatorNotAvailable(f"queue {group!r} is being deleted, and loading it would create it again")
-        return [self.group(group).open(leadership) for group in groups]
+        return [self._group_for(group, leadership, "", authors.get(group, "")).open(leadership) for group in groups]
+
+    async def _stored_author(self, queue: QueuePartitionKey, timeout_ms: int) -> str:
+        progress = await self._environment.states.progress_of(queue, timeout_ms=timeout_ms)
+        return "" if progress is None else progress.author
 
     async def _exists(self, group: str, leadership: Leadership, *, timeout_ms: int) -> bool:
         if self.loaded(group, leadership) is not None:
@@ -353,7 +366,7 @@ class LocalQueues:
         return group in await self.groups_of(leadership, timeout_ms=timeout_ms) and not leadership.is_over
 
     async def reset(
-        self, group: str, item: NamesPartition, start_offset: int, *, timeout_ms: int, user: str = ""
+        self, group: str, item: NamesPartition, start_offset: int, *, timeout_ms: int, user: str = "", author: str = ""
     ) -> None:
         """Restart a group's queue in a partition at an offset; returns when that is stored.
 
@@ -366,7 +379,7 @@ class LocalQueues:
             raise InvalidRequest(f"the start offset of a queue must not be negative, got {start_offset}")
         leadership = self.leadership(item)
         self.check_state_available(group, leadership)
-        queue = self._group_for(group, user, leadership).reset(leadership, start_offset)
+        queue = self._group_for(group, leadership, user, author).reset(leadership, start_offset)
         await queue.require_core(timeout_ms=timeout_ms)
         await queue.keep()
 
@@ -417,10 +430,10 @@ class LocalQueues:
         """
         return await waiting.purge(self.open(group, item), self._environment, timeout_ms=timeout_ms)
 
-    def open(self, group: str, item: NamesPartition, user: str = "") -> QueuePartitionDriver:
+    def open(self, group: str, item: NamesPartition, user: str = "", author: str = "") -> QueuePartitionDriver:
         """Return a group's queue in a partition, and create it if it is missing. Raises as `leadership` does."""
         leadership = self.leadership(item)
-        return self._group_for(group, user, leadership).open(leadership)
+        return self._group_for(group, leadership, user, author).open(leadership)
 
     # -- workers -------------------------------------------------------------------------------------------------
 
@@ -511,6 +524,7 @@ class LocalQueues:
         transaction: TransactionIdentity | None = None,
         *,
         user: str = "",
+        author: str = "",
     ) -> int:
         """Say how deliveries of one partition ended; returns the epoch of the leader that is told.
 
@@ -524,7 +538,7 @@ class LocalQueues:
             LogClusterError: as `QueuePartitionDriver.settle`.
         """
         leadership = self.leadership(item)
-        found = self._group_for(group, user, leadership)
+        found = self._group_for(group, leadership, user, author)
         queue = found.open(leadership)
         if transaction is None:
             queue.settle(session_id, settlements, notify)

@@ -7,7 +7,7 @@ the workers, and stores every decision. `core.queues` makes the decisions, and t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -68,6 +68,7 @@ class QueuePartitionDriver:
         session_ids: returns the sessions that are currently open.
         credit: returns how many records the workers are waiting for.
         consumer: see `QueueBudget`.
+        authors: see `GroupQueues`.
         on_available: called when records may be available.
         on_over: called once when the driver ends. The leadership may continue.
         reset_offset: discard the stored state and start here, or at the nearest offset that the log has.
@@ -93,6 +94,7 @@ class QueuePartitionDriver:
         session_ids: Callable[[], Iterable[str]],
         credit: Callable[[], int],
         consumer: Callable[[], str],
+        authors: Mapping[str, str],
         on_available: Callable[[QueuePartitionDriver], None],
         on_over: Callable[[QueuePartitionDriver], None],
         reset_offset: int | None = None,
@@ -119,6 +121,7 @@ class QueuePartitionDriver:
         self._environment = environment
         self._policy = policy
         self._session_ids = session_ids
+        self._authors = authors
         self._on_available, self._on_over = on_available, on_over
         self._returned: dict[str, Sequence[HeldRange] | None] = {}
         """Sessions that came, with what they hold, before the state was there."""
@@ -224,6 +227,7 @@ class QueuePartitionDriver:
             queue=self.name,
             topic=self.topic,
             topics=environment.letters,
+            author=self._author,
             clock=environment.clock,
             disk=environment.disk,
             keep=self.keep,
@@ -250,6 +254,10 @@ class QueuePartitionDriver:
         )
         self._after_change()
         self.reader.read_on()
+
+    def _author(self) -> str:
+        """The queue that a topic names belongs to that topic, whoever works on it."""
+        return "" if self.core is None or self._expiry.is_topics_queue else self.core.author
 
     def _may_cross_boundary(self) -> bool:
         """Without workers, only expiry needs to. After a reset it waits too: other partitions may be reset next."""
@@ -696,6 +704,8 @@ class QueuePartitionDriver:
         core = self.core
         if core is None or self.is_over:
             return
+        if self.topic in self._authors:
+            core.author = self._authors[self.topic]
         if self.limit is not None:
             self.limit.on_change()
         if self._writer is not None and core.written_change < core.pending_change:

@@ -51,6 +51,7 @@ class OpenSession:
 
     Attributes:
         held: all records that it holds in these partitions. Other partitions are not affected.
+        author: see `QueueProgress`.
     """
 
     group: str
@@ -59,6 +60,7 @@ class OpenSession:
     order: QueueOrder
     has_time_limit: bool = False
     held: Mapping[TopicIdPartition, Sequence[HeldRange]] = field(default_factory=dict)
+    author: str = ""
 
 
 class Connection:

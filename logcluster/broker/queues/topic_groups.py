@@ -24,11 +24,11 @@ class TopicGroups:
 
     def __init__(self, environment: Environment) -> None:
         self._environment = environment
-        self._searches: dict[tuple[TopicId, int], asyncio.Task[list[str] | None]] = {}
+        self._searches: dict[tuple[TopicId, int], asyncio.Task[dict[str, int] | None]] = {}
         """By topic and partition count."""
 
-    async def find(self, topic_id: TopicId) -> list[str]:
-        """Return the groups by name. A topic with one partition is not searched.
+    async def find(self, topic_id: TopicId) -> dict[str, int]:
+        """Return the groups, sorted, each with a partition that has its queue. A single partition is not searched.
 
         Raises:
             CoordinatorNotAvailable: the state of a partition cannot be read.
@@ -36,7 +36,7 @@ class TopicGroups:
         """
         topic = self._environment.image().topics.get(topic_id)
         if topic is None or len(topic.partitions) == 1:
-            return []
+            return {}
         key, scope = (topic_id, len(topic.partitions)), self._environment.scope
         if key not in self._searches and not scope.is_closed:
             self._searches[key] = scope.spawn(self._search(*key), name="topic-groups")
@@ -45,7 +45,7 @@ class TopicGroups:
             raise CoordinatorNotAvailable(f"the queues of topic {topic.name!r} cannot be listed")
         return found
 
-    async def _search(self, topic_id: TopicId, count: int) -> list[str] | None:
+    async def _search(self, topic_id: TopicId, count: int) -> dict[str, int] | None:
         ask = partial(self._environment.states.groups_of, topic_id, timeout_ms=STATE_TIMEOUT_MS)
         try:
             found = await fan_out(ask, range(count), limit=ASKED_AT_ONCE_MAX)
@@ -53,4 +53,4 @@ class TopicGroups:
             del self._searches[topic_id, count]
             return None
         asyncio.get_running_loop().call_later(SHARED_MS / 1000, self._searches.__delitem__, (topic_id, count))
-        return sorted({group for groups in found for group in groups})
+        return dict(sorted((group, partition) for partition, groups in enumerate(found) for group in groups))

@@ -263,7 +263,7 @@ class Access:
         return decoded.created_index is not None if user is None else decoded.is_replaced_by(user)
 
     def author_denial(
-        self, author: str, operation: Operation, name: str, write: str, client_id: str = ""
+        self, author: str, operation: Operation, name: str, write: str, client_id: str = "", *, remedy: str = ""
     ) -> LogClusterError | None:
         """As `author_may`, but log a denial and return its error. `write` is what the author made, in words."""
         if self.author_may(author, operation, name, client_id):
@@ -273,15 +273,16 @@ class Access:
         lockout = self.lockout(caller, name) if operation is Operation.READ_TOPIC else None
         error = lockout or _refusal(caller, operation, name)
         reason = "that user has been deleted" if self.is_deleted(author) else error.message
+        remedy = remedy or f"define the {write} again as a user who has it"
         return type(error)(
             f"the {write} belongs to {caller.principal!r}, and {reason}",
             principal=caller.principal,
-            hint=f"restore the user's permission, or define the {write} again as a user who has it",
+            hint=f"restore the user's permission, or {remedy}",
         )
 
-    def check_author(self, author: str, operation: Operation, name: str, write: str) -> None:
+    def check_author(self, author: str, operation: Operation, name: str, write: str, *, remedy: str = "") -> None:
         """Raise the error of `author_denial`, if there is one."""
-        if (error := self.author_denial(author, operation, name, write)) is not None:
+        if (error := self.author_denial(author, operation, name, write, remedy=remedy)) is not None:
             raise error
 
     def header_filter(self, caller: Caller | None, topic: str) -> HeaderFilter | None:

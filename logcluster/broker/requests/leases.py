@@ -218,7 +218,7 @@ class LeaseRequests:
     def _queue(self, caller: Caller, group: str, topic: str) -> LeasedQueue:
         self._check_reader(caller, group, topic)
         check_group_id(group)
-        return LeasedQueue(group, topic, self._topic(topic).topic_id, caller.principal)
+        return LeasedQueue(group, topic, self._topic(topic).topic_id, caller.principal, self._access.author_of(caller))
 
     def _check_reader(self, caller: Caller, group: str, topic: str) -> None:
         self._access.check(caller, Operation.READ_GROUP, group)

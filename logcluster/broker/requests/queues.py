@@ -278,7 +278,8 @@ class QueueRequests:
         self._access.check(caller, Operation.READ_GROUP, group)
         self._access.check(caller, Operation.READ_TOPIC, item.topic)
         with audited(caller, "reset_queue", group, partition=f"{item.topic}-{item.partition}", offset=start_offset):
-            await self._queues.reset(group, item, start_offset, timeout_ms=timeout_ms, user=caller.principal)
+            user, author = caller.principal, self._access.author_of(caller)
+            await self._queues.reset(group, item, start_offset, timeout_ms=timeout_ms, user=user, author=author)
 
     async def locate_states(
         self, caller: Caller, queues: Iterable[QueuePartitionKey]
@@ -376,6 +377,7 @@ class QueueWorker:
             order=order,
             has_time_limit=has_time_limit,
             held=ranges_of,
+            author=self._access.author_of(self.caller),
         )
         return self._queues.open_session(opening, self.caller)
 
@@ -462,8 +464,9 @@ class QueueWorker:
             raise _too_many_held()
         if self._transaction is not None and any(settlement.kind != "accept" for settlement in settlements):
             raise InvalidRequest("in a transaction, records can only be accepted")
+        user, author = self.caller.principal, self._access.author_of(self.caller)
         return self._queues.settle(
-            self.group, self.session_id, item, settlements, notify, self._transaction, user=self.caller.principal
+            self.group, self.session_id, item, settlements, notify, self._transaction, user=user, author=author
         )
 
     def end_session(self) -> None:

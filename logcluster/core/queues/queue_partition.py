@@ -112,6 +112,8 @@ class QueuePartitionState:
         self._first_partition_count = progress.first_partition_count
         self._started_ms = progress.started_ms
         self.message_ttl_ms = progress.message_ttl_ms
+        self.author = progress.author
+        """A new one is stored with the next change, so that alternating users cause no writes."""
         self.log_start_offset = 0
         self._expiring_offset = 0
         """Retention is about to delete the records below this offset."""
@@ -892,6 +894,7 @@ class QueuePartitionState:
             message_ttl_ms=self.message_ttl_ms,
             is_ordered=self._is_ordered,
             is_restored=bool(self.ended.restored_offset),
+            author=self.author,
         )
         return QueueStateChange(progress=progress, records=records, removed_offsets=removed_offsets)
 

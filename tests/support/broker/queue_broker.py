@@ -34,7 +34,7 @@ from logcluster.model.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
-from logcluster.model.ids import TopicId, TopicIdPartition
+from logcluster.model.ids import TopicId, TopicIdPartition, TopicPartition
 from logcluster.model.queues import QueuePartitionKey, QueuePolicy, QueueProgress, QueueStateChange, StoredQueue
 from logcluster.model.transactions import TransactionIdentity
 from logcluster.record.batch import decode_records, iterate_headers
@@ -149,7 +149,7 @@ class Letters:
     def name_for(self, group: str, policy: QueuePolicy, source_topic: str) -> str:
         return dead_letter_topic(group, policy)
 
-    async def find(self, topic: str, origin_partition: int, group: str) -> DeadLetterTarget:
+    async def find(self, topic: str, origin: TopicPartition, group: str, queue_author: str) -> DeadLetterTarget:
         self.names.append(topic)
         return DeadLetterTarget(topic, self.topic_id, 0, self.size_bytes_max)
 

@@ -38,6 +38,7 @@ PROGRESS = QueueProgress(
     message_ttl_ms=60_000,
     is_ordered=True,
     is_restored=True,
+    author='["ann","",0]',
     lease_key=b"secret",
 )
 HISTORY = QueueRecordState(

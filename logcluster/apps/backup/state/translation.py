@@ -33,6 +33,7 @@ from logcluster.core.coordinators.schedules.records import (
 )
 from logcluster.core.queues.lease_runs import runs_below, runs_expiring_later
 from logcluster.core.queues.pages import page_below
+from logcluster.model.authors import by_name
 from logcluster.model.finished_offsets import FinishedOffsets
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.queues import QueuePartitionKey, QueueProgress
@@ -225,4 +226,5 @@ def _clamped(progress: QueueProgress, end_offset: int) -> QueueProgress:
         message_ttl_ms=progress.message_ttl_ms,
         is_ordered=progress.is_ordered,
         is_restored=True,
+        author=by_name(progress.author),
     )

@@ -194,7 +194,8 @@ class _Runner:
 
     async def _append(self, shipment: Shipment) -> str:
         """Return why the destination refuses the messages for good, if it does."""
-        name, (_, topic, topic_id, _) = shipment.destination.name, leased_queue(shipment.destination)
+        name, destination = shipment.destination.name, leased_queue(shipment.destination)
+        topic, topic_id = destination.topic, destination.topic_id
         try:
             self._environment.storage.check(topic)
             await self._leases.append_once(topic, topic_id, 0, shipment.messages)

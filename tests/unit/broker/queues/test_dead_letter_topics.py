@@ -12,7 +12,7 @@ from logcluster.core.controller.requests import TopicResult
 from logcluster.core.metadata.image import EMPTY
 from logcluster.core.metadata.records import ConfigRecord, PartitionRecord, TopicRecord
 from logcluster.model.errors import InvalidConfig, InvalidReplicationFactor, LeaderNotAvailable, TopicAlreadyExists
-from logcluster.model.ids import TopicId
+from logcluster.model.ids import TopicId, TopicPartition
 
 TOPIC_ID = TopicId(b"1" * 16)
 
@@ -68,7 +68,7 @@ class Cluster:
 @pytest.mark.parametrize("error", [None, TopicAlreadyExists()])
 def test_a_missing_topic_is_made_with_the_defaults_and_keeps_letters_for_ever(error):
     cluster = Cluster(error=error)
-    place = asyncio.run(cluster.topics.find("dlq.g", 4, "g"))
+    place = asyncio.run(cluster.topics.find("dlq.g", TopicPartition("t", 4), "g"))
     assert (place.topic, place.topic_id, place.partition) == ("dlq.g", TOPIC_ID, 1)
     [(path, message)] = cluster.requests
     assert path.endswith("/CreateTopics")
@@ -79,21 +79,25 @@ def test_a_missing_topic_is_made_with_the_defaults_and_keeps_letters_for_ever(er
 
 def test_one_that_exists_is_taken_as_it_is():
     cluster = Cluster(("max.message.bytes", "5000"), exists=True)
-    place = asyncio.run(cluster.topics.find("dlq.g", 2, "g"))
+    place = asyncio.run(cluster.topics.find("dlq.g", TopicPartition("t", 2), "g"))
     assert (place.partition, place.size_bytes_max) == (2, 5_000)
     assert cluster.requests == []
 
 
 def test_what_the_controller_refuses_is_told():
     with pytest.raises(InvalidReplicationFactor):
-        asyncio.run(Cluster(error=InvalidReplicationFactor(), is_seen=False).topics.find("dlq.g", 0, "g"))
+        asyncio.run(
+            Cluster(error=InvalidReplicationFactor(), is_seen=False).topics.find("dlq.g", TopicPartition("t", 0), "g")
+        )
     with pytest.raises(LeaderNotAvailable, match="not yet in this broker's metadata"):
-        asyncio.run(Cluster(is_seen=False).topics.find("dlq.g", 0, "g"))
+        asyncio.run(Cluster(is_seen=False).topics.find("dlq.g", TopicPartition("t", 0), "g"))
 
 
 def test_a_compacted_topic_would_lose_letters():
     with pytest.raises(InvalidConfig, match="replace each other"):
-        asyncio.run(Cluster(("cleanup.policy", "compact"), exists=True).topics.find("dlq.g", 0, "g"))
+        asyncio.run(
+            Cluster(("cleanup.policy", "compact"), exists=True).topics.find("dlq.g", TopicPartition("t", 0), "g")
+        )
 
 
 def test_a_topic_is_deleted_when_that_is_known_or_another_one_has_its_name():

@@ -29,6 +29,7 @@ class LedPartition(_message.Message):
     PARTITION_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
     USER_FIELD_NUMBER: _builtins.int
+    AUTHOR_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     topic_id: _builtins.bytes
     partition: _builtins.int
@@ -36,6 +37,8 @@ class LedPartition(_message.Message):
     """Empty for AppendUnique."""
     user: _builtins.str
     """The user whose share of the leader's pools the request uses."""
+    author: _builtins.str
+    """That user as the author of the queue's dead letters; see QueueProgress."""
     def __init__(
         self,
         *,
@@ -44,10 +47,11 @@ class LedPartition(_message.Message):
         partition: _builtins.int = ...,
         group: _builtins.str = ...,
         user: _builtins.str = ...,
+        author: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "group", b"group", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -371,6 +371,7 @@ class QueueProgressValue(_message.Message):
     MESSAGE_TTL_MS_FIELD_NUMBER: _builtins.int
     IS_ORDERED_FIELD_NUMBER: _builtins.int
     IS_RESTORED_FIELD_NUMBER: _builtins.int
+    AUTHOR_FIELD_NUMBER: _builtins.int
     start_offset: _builtins.int
     """All records below this offset are finished, except those that have a QueueRecordValue."""
     finished: _builtins.bytes
@@ -404,6 +405,8 @@ class QueueProgressValue(_message.Message):
     """The latest workers received the records in the order of their keys."""
     is_restored: _builtins.bool
     """The queue has been restored, and its length limit has not been applied since."""
+    author: _builtins.str
+    """The user who has last consumed, as model/authors.py encodes it. Empty for the cluster."""
     @_builtins.property
     def rejected_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The latest records that ended without being accepted, so that a worker's retry gets the correct
@@ -438,10 +441,11 @@ class QueueProgressValue(_message.Message):
         message_ttl_ms: _builtins.int = ...,
         is_ordered: _builtins.bool = ...,
         is_restored: _builtins.bool = ...,
+        author: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "taken_ahead", b"taken_ahead"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "finished", b"finished", "first_partition_count", b"first_partition_count", "had_consumer", b"had_consumer", "idle_expired_count", b"idle_expired_count", "idle_since_ms", b"idle_since_ms", "is_ordered", b"is_ordered", "is_restored", b"is_restored", "lease_key", b"lease_key", "leases", b"leases", "message_ttl_ms", b"message_ttl_ms", "rejected_offsets", b"rejected_offsets", "reserved_offset", b"reserved_offset", "session_count", b"session_count", "start_offset", b"start_offset", "started_ms", b"started_ms", "taken_ahead", b"taken_ahead"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "dead_letters", b"dead_letters", "finished", b"finished", "first_partition_count", b"first_partition_count", "had_consumer", b"had_consumer", "idle_expired_count", b"idle_expired_count", "idle_since_ms", b"idle_since_ms", "is_ordered", b"is_ordered", "is_restored", b"is_restored", "lease_key", b"lease_key", "leases", b"leases", "message_ttl_ms", b"message_ttl_ms", "rejected_offsets", b"rejected_offsets", "reserved_offset", b"reserved_offset", "session_count", b"session_count", "start_offset", b"start_offset", "started_ms", b"started_ms", "taken_ahead", b"taken_ahead"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
