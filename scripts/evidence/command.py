@@ -29,7 +29,7 @@ def _parser() -> argparse.ArgumentParser:
         epilog="Exit status, for the whole plan: 0 no failure, 1 failed, 2 refused, 3 the full test is incomplete.",
     )
     plan = parser.add_mutually_exclusive_group(required=True)
-    plan.add_argument("--full", action="store_true", help="the fixed parts and this commit's share; two hours at most")
+    plan.add_argument("--full", action="store_true", help="the fixed parts and this commit's share of the rest")
     plan.add_argument("--campaign", action="store_true", help="all parts, starting with the least recently run")
     parser.add_argument("patterns", nargs="*", metavar="PATTERN", help="groups or parts, such as fuzz or 'sim/mqtt-*'")
     mode = parser.add_mutually_exclusive_group()
