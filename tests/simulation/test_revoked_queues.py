@@ -5,12 +5,14 @@ from support.sim.backup_scene import MemoryStore
 from support.sim.teams import with_teams
 
 from logcluster.apps.backup import create_backup, restore_backup
+from logcluster.model.errors import TopicAuthorizationFailed
 from logcluster.model.rights import AclOperation
 
 READ = AclOperation.READ
 RETENTION_MS = 10_000
 WAIT_MS = 4 * RETENTION_MS
-with_retention = with_teams(brokers=2, **{"broker.retention_check_interval_ms": 1_000})
+SETTINGS = {"broker.retention_check_interval_ms": 1_000}
+with_retention = with_teams(brokers=2, **SETTINGS)
 
 
 async def create_topics(teams):
@@ -19,9 +21,9 @@ async def create_topics(teams):
     await teams.root.admin.create_topic("dlq.g", partitions=1)
 
 
-async def send(teams, value, partition=0):
+async def send(teams, value, partition=0, **options):
     async with teams.root.producer() as producer:
-        await producer.send("jobs", value, partition=partition)
+        await producer.send("jobs", value, partition=partition, **options)
 
 
 async def work(client):
@@ -61,13 +63,21 @@ def test_retention_copies_nothing_for_a_revoked_user(use, tmp_path):
     with_retention(script)(tmp_path)
 
 
-@with_retention
-async def test_the_user_of_a_reset_is_stored(teams):
-    await create_topics(teams)
-    await work(teams.bob)
-    await teams.ann.admin.queues.reset("g", "jobs", 0, 0)
-    await restart(teams)
-    await check_that_letters_wait(teams)
+async def reset(client):
+    await client.admin.queues.reset("g", "jobs", 0, 0)
+
+
+@pytest.mark.parametrize("use", [work, lease, reset])
+def test_a_later_user_is_stored_even_if_it_gets_no_records(use, tmp_path):
+    async def script(teams):
+        await create_topics(teams)
+        await lease(teams.bob)
+        await use(teams.ann)
+        await teams.world.sleep_ms(2_000)
+        await restart(teams)
+        await check_that_letters_wait(teams)
+
+    with_retention(script)(tmp_path)
 
 
 @with_retention
@@ -77,6 +87,20 @@ async def test_a_partition_that_is_added_later_has_the_same_user(teams):
     await restart(teams)
     await teams.root.admin.create_partitions("jobs", 2)
     await check_that_letters_wait(teams, partition=1)
+
+
+@with_teams(**SETTINGS)
+async def test_an_added_partition_does_not_bring_back_an_earlier_user(teams):
+    await create_topics(teams)
+    await teams.root.admin.create_partitions("jobs", 2)
+    await work(teams.bob)
+    await restart(teams)
+    await reset(teams.ann)
+    await teams.root.admin.create_partitions("jobs", 3)
+    async with teams.denied("jobs", READ):
+        for partition in (2, 0):
+            await send(teams, b"secret", partition)
+            assert await teams.values("dlq.g", after_ms=WAIT_MS) == []
 
 
 @with_retention
@@ -96,10 +120,9 @@ async def test_a_worker_that_was_already_running_takes_over(teams):
     async with teams.bob.queue("jobs", group="g") as queue:
         await work(teams.ann)
         await teams.root.admin.delete_user("ann")
-        await send(teams, b"failed")
-        (delivery,) = await queue.read(1, timeout_ms=5_000)
-        await delivery.reject()
-        assert await teams.values("dlq.g", after_ms=2_000) == [b"failed"]
+        await send(teams, b"expired", ttl_ms=1)
+        assert await queue.read(1, timeout_ms=65_000) == []  # until its next long poll
+        assert await teams.values("dlq.g") == [b"expired"]
 
 
 @with_retention
@@ -110,6 +133,16 @@ async def test_the_queue_of_a_topic_does_not_depend_on_its_workers(teams):
     await teams.root.admin.delete_user("ann")
     await send(teams, b"expired")
     assert await teams.values("dlq.g", after_ms=5_000) == [b"expired"]
+
+
+@with_teams()
+async def test_a_user_cannot_give_a_queue_to_a_topic_that_it_may_not_read(teams):
+    await create_topics(teams)
+    async with teams.denied("jobs", READ):
+        with pytest.raises(TopicAuthorizationFailed):
+            await teams.ann.admin.alter_topic("jobs", {"queue.group": "g"})
+        await teams.bob.admin.alter_topic("jobs", {"queue.group": "g"})
+        await teams.ann.admin.alter_topic("jobs", {"queue.group": "g", "retention.ms": 1})
 
 
 @with_retention

@@ -167,6 +167,7 @@ def test_naming_the_queue_group_of_a_topic_takes_the_right_to_work_in_it() -> No
         script,
         allow(AclOperation.READ, GROUP, "g"),
         allow(AclOperation.ALTER_CONFIGS, TOPIC, "orders"),
+        allow(AclOperation.READ, TOPIC, "orders"),
         allow(AclOperation.CREATE, TOPIC, "new"),
     )
 

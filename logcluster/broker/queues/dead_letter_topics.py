@@ -28,7 +28,10 @@ from logcluster.model.probes import probe
 from logcluster.model.queues import QueuePolicy
 
 _SETTING: Final = "dead-letter setting"
-_QUEUE_REMEDY: Final = "start a worker as a user who has it, or delete the queue"
+_QUEUE_REMEDY: Final = (
+    "start a worker as a permitted user, after checking who may read the dead-letter topic; "
+    "if the queue is no longer needed, delete it"
+)
 METADATA_TIMEOUT_MS: Final = 5_000
 TOPIC_CONFIG: Final = {"retention.ms": "-1", "max.message.bytes": str(BATCH_SIZE_BYTES_MAX)}
 """Letters wait for a person, and are a little larger than the records that they are made of."""

@@ -334,14 +334,17 @@ class GroupQueues:
         """
         connection = self.sessions.open(request, caller, len(self._led(request.topics)[0]))
         session = connection.session
-        if request.author:
-            self.authors.update(dict.fromkeys(request.topics, request.author))
+        self._note_author(session)
         self._close_if_reordered()
         self.refresh()
         for key, queue in self.queues.items():
             if queue.topic in session.topics:
                 queue.on_session(session.session_id, session.held.pop(key, None))
         return connection
+
+    def _note_author(self, session: QueueSession) -> None:
+        if session.author:
+            self.authors.update(dict.fromkeys(session.topics, session.author))
 
     def end_session(self, session_id: str) -> None:
         """A worker leaves in peace; nothing happens if it is gone already."""
@@ -394,7 +397,9 @@ class GroupQueues:
         """
         if self.policy.priority_max:
             await self._scan(self.sessions.require(session_id), must_wait=wait_ms <= 0)
-        poll = _Poll(self.sessions.require(session_id), count_max, size_bytes_max, only)
+        session = self.sessions.require(session_id)
+        self._note_author(session)
+        poll = _Poll(session, count_max, size_bytes_max, only)
         before = self._polls.pop(session_id, None)
         if before is not None and not before.future.done():
             probe("queue.poll.overtaken")

@@ -354,7 +354,10 @@ class LocalQueues:
         for group in groups:
             if self._deleting.get(group, 0) > self._clock.monotonic_ms() and self.loaded(group, leadership) is None:
                 raise CoordinatorNotAvailable(f"queue {group!r} is being deleted, and loading it would create it again")
-        return [self._group_for(group, leadership, "", authors.get(group, "")).open(leadership) for group in groups]
+        queues = [self.group(group).open(leadership) for group in groups]
+        for queue in queues:
+            queue.inherited_author = authors.get(queue.name.group, queue.inherited_author)
+        return queues
 
     async def _stored_author(self, queue: QueuePartitionKey, timeout_ms: int) -> str:
         progress = await self._environment.states.progress_of(queue, timeout_ms=timeout_ms)

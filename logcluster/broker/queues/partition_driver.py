@@ -31,6 +31,7 @@ from logcluster.core.queues.ended_records import Decision
 from logcluster.core.queues.lease_runs import consecutive
 from logcluster.core.queues.queue_partition import QueuePartitionState
 from logcluster.core.queues.refusals import refusal_of_decision
+from logcluster.model.authors import principal_of
 from logcluster.model.errors import (
     FencedQueueState,
     LogClusterError,
@@ -80,6 +81,7 @@ class QueuePartitionDriver:
         failure: why the state cannot be loaded at present.
         limit, pin: set by the topic's supervisor. `pin` is the message and hint of the stall `log-pinned`.
         pinned_bytes: the size of the finished records that this queue keeps on disk, also set by the supervisor.
+        inherited_author: that of another partition of the queue, for a state that has none.
         held_back: set by the stall check: the offset of the oldest open transaction, and when it was first seen.
     """
 
@@ -112,6 +114,7 @@ class QueuePartitionDriver:
         self.limit: Limit | None = None
         self.pin: tuple[str, str] | None = None
         self.pinned_bytes = 0
+        self.inherited_author = ""
         self._receivers_until_ms = 0
         self.held_back: tuple[int, int] | None = None
         self.credit = credit
@@ -192,6 +195,7 @@ class QueuePartitionDriver:
             was_ordered=beginning.was_ordered,
         )
         self._charge(core)
+        self._follow_author(core)
         if not replica.config.has_queue_limit:
             core.end_restore()
         self._expiry.resume(core)
@@ -254,6 +258,19 @@ class QueuePartitionDriver:
         )
         self._after_change()
         self.reader.read_on()
+
+    def _follow_author(self, core: QueuePartitionState) -> None:
+        """Store a new author. A user's workers differ in their addresses, and need not replace each other."""
+        access, stored = self._environment.letters.access, core.author
+        author = self._authors.get(self.topic) or stored or self.inherited_author
+        if author != stored and (
+            principal_of(author) != principal_of(stored)
+            or access.is_deleted(stored)
+            or not access.author_has_read(stored, self.topic)
+        ):
+            core.author = author
+            core.require_write()
+            self._touch()
 
     def _author(self) -> str:
         """The queue that a topic names belongs to that topic, whoever works on it."""
@@ -394,6 +411,8 @@ class QueuePartitionDriver:
         self.reader.follow_queue()
         if self._copier is not None:
             self._copier.retry_postponed()
+        if self._authors and self.core is not None:
+            self._follow_author(self.core)
         if (core := self.core) is not None and not (core.is_empty and self.budget.is_idle):
             if core.parking.sweep(self._environment.clock.now_ms()) or core.parked.count or core.pressure:
                 self._touch()
@@ -704,8 +723,6 @@ class QueuePartitionDriver:
         core = self.core
         if core is None or self.is_over:
             return
-        if self.topic in self._authors:
-            core.author = self._authors[self.topic]
         if self.limit is not None:
             self.limit.on_change()
         if self._writer is not None and core.written_change < core.pending_change:

@@ -110,6 +110,7 @@ class QueueSession:
     """
 
     __slots__ = (
+        "author",
         "caller",
         "connection",
         "grace",
@@ -126,6 +127,7 @@ class QueueSession:
     def __init__(self, session_id: str, caller: Caller, topics: tuple[str, ...]) -> None:
         self.session_id = session_id
         self.caller = caller
+        self.author = ""
         self.topics = topics
         self.connection: Connection | None = None
         self.grace: asyncio.TimerHandle | None = None
@@ -195,7 +197,7 @@ class GroupSessions:
             session.caller, session.topics = caller, request.topics
         self._charge(session, size_bytes)
         self.order = request.order
-        session.has_time_limit = request.has_time_limit
+        session.author, session.has_time_limit = request.author, request.has_time_limit
         session.held.update(request.held)
         if session.grace is not None:
             session.grace.cancel()

@@ -272,12 +272,15 @@ class Access:
         self.on_deferred_denial(caller, write, name)
         lockout = self.lockout(caller, name) if operation is Operation.READ_TOPIC else None
         error = lockout or _refusal(caller, operation, name)
-        reason = "that user has been deleted" if self.is_deleted(author) else error.message
-        remedy = remedy or f"define the {write} again as a user who has it"
+        reason, remedy = error.message, remedy or f"define the {write} again as a permitted user"
+        if self.is_deleted(author):
+            reason = "that user has been deleted"
+        else:
+            remedy = f"restore the user's permission, or {remedy}"
         return type(error)(
             f"the {write} belongs to {caller.principal!r}, and {reason}",
             principal=caller.principal,
-            hint=f"restore the user's permission, or {remedy}",
+            hint=remedy,
         )
 
     def check_author(self, author: str, operation: Operation, name: str, write: str, *, remedy: str = "") -> None:

@@ -113,7 +113,6 @@ class QueuePartitionState:
         self._started_ms = progress.started_ms
         self.message_ttl_ms = progress.message_ttl_ms
         self.author = progress.author
-        """A new one is stored with the next change, so that alternating users cause no writes."""
         self.log_start_offset = 0
         self._expiring_offset = 0
         """Retention is about to delete the records below this offset."""

@@ -337,6 +337,14 @@ def _group_permissions(request: AlterGroupConfig, image: MetadataImage) -> Itera
             yield Operation.CREATE_TOPIC, topic
 
 
+def _topic_config_permissions(request: AlterTopicConfig, image: MetadataImage) -> Iterator[tuple[Operation, str]]:
+    yield from _catalog_permissions(request)
+    yield from _queue_permissions(request.set_values)
+    topic, group = image.topic_by_name(request.topic), request.set_values.get(QUEUE_GROUP_KEY)
+    if group and topic is not None and group != topic.config.get(QUEUE_GROUP_KEY):
+        yield Operation.READ_TOPIC, request.topic  # the group's dead letters could otherwise reveal every record
+
+
 ALTER_TOPIC_CONFIG: Final = AdminOperation[AlterTopicConfig, None](
     rpc=ADMIN_SERVICE.rpc("AlterTopicConfig"),
     request_type=AlterTopicConfig,
@@ -363,7 +371,7 @@ ALTER_TOPIC_CONFIG: Final = AdminOperation[AlterTopicConfig, None](
     permission=Authorization(
         Operation.ALTER_TOPIC_CONFIG,
         lambda request: [request.topic],
-        lambda request, _image: (*_catalog_permissions(request), *_queue_permissions(request.set_values)),
+        _topic_config_permissions,
     ),
     audit=Audit(lambda request: AuditRecord("alter_topic_config", [request.topic], _settings(request)), all_applied),
     is_dry_run=if_validate_only,
