@@ -729,7 +729,7 @@ class PartitionLog:
     def close(self, *, clean: bool) -> None:
         """Close the log; idempotent; blocks. With `clean`, first write what a restart needs (`LogFiles.finish`).
 
-        Raises: StorageFailure: the disk failed, so that the shutdown was not clean.
+        Raises: StorageFailure, DiskFull: the shutdown was not clean.
         """
         if isinstance(self._health.failure, ShuttingDown):
             return

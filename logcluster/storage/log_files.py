@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from logcluster.model.errors import LogClusterError
+from logcluster.model.errors import DiskFull, LogClusterError
 from logcluster.model.invariants import invariant
 from logcluster.model.probes import probe
 from logcluster.runtime.failpoints import failpoint
@@ -27,7 +27,7 @@ from logcluster.storage.checkpoints import (
     write_checked,
     write_checked_files,
 )
-from logcluster.storage.disk_space import DiskSpace
+from logcluster.storage.disk_space import DiskSpace, is_disk_full
 from logcluster.storage.filesystem import File, Filesystem, join
 from logcluster.storage.first_segment import FirstSegment
 from logcluster.storage.log_config import LogConfig
@@ -550,9 +550,14 @@ class LogFiles:
         failpoint("storage.log.close.before_sync")
         for segment in {**self._unsynced, active.base_offset: active}.values():
             segment.open_for_append().sync()
-        for segment in (*self._unindexed, active):
-            segment.write_index()
-        write_checked_files(self._filesystem, self._directories[0], self._history.take_stale(with_epochs=True))
+        try:
+            for segment in (*self._unindexed, active):
+                segment.write_index()
+            write_checked_files(self._filesystem, self._directories[0], self._history.take_stale(with_epochs=True))
+        except OSError as error:
+            if is_disk_full(error):  # the records are synced, and recovery rebuilds the rest
+                raise DiskFull(f"the disk of {self._directories[0]} is full", path=self._directories[0]) from error
+            raise
 
     def _is_told_by_batches(self, log_end_offset: int) -> bool:
         """Whether a restart finds the history in the batches, and no older file that contradicts them."""

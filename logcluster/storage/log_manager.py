@@ -805,9 +805,10 @@ class LogManager:
             self.fail(error)
             is_clean = False
         except OSError as error:
-            self._step_failed(error)
+            if not is_disk_full(error):
+                self._step_failed(error)
             is_clean = False
-        except Overloaded:
+        except Overloaded, DiskFull:
             is_clean = False
         finally:
             for log in self._logs.values():

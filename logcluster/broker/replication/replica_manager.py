@@ -37,7 +37,7 @@ from logcluster.core.metadata.image import MetadataDelta, MetadataImage
 from logcluster.core.replication.copies import CopyThrottles
 from logcluster.core.replication.producer_budget import ProducerBudget
 from logcluster.model.disk_space_level import DiskSpaceLevel
-from logcluster.model.errors import CorruptLog, LogClusterError, Overloaded, StorageFailure
+from logcluster.model.errors import CorruptLog, DiskFull, LogClusterError, Overloaded, StorageFailure
 from logcluster.model.ids import TopicId, TopicIdPartition
 from logcluster.model.limits import LOG_TAIL_CACHE_SIZE_BYTES_MAX
 from logcluster.runtime.clock import Clock
@@ -444,7 +444,7 @@ class ReplicaManager:
             for task in closing:
                 try:
                     await task
-                except StorageFailure, Overloaded:
+                except StorageFailure, DiskFull, Overloaded:
                     is_clean = False
         failpoint("broker.close.before_directory")
         return await self.disk.run(partial(self.log_manager.close, clean=is_clean, broker_epoch=self.broker_epoch))

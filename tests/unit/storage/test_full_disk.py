@@ -97,6 +97,17 @@ def test_a_segment_that_cannot_be_made_is_tried_again(storage: Any) -> None:
     assert storage.log.log_end_offset == end + 20
 
 
+@pytest.mark.parametrize("file", [".index", "leader-epochs", "checkpoint", "clean-shutdown"])
+def test_a_shutdown_without_room_is_unclean_but_no_failure(storage: Any, file: str) -> None:
+    storage.append(200, leader_epoch=1)
+    whole = storage.read_all()
+    storage.disk.fail_next("open", errno.ENOSPC, path_contains=file)
+    assert not storage.manager.close(clean=True, broker_epoch=1)
+    assert storage.failures == []
+    storage.open()
+    assert storage.read_all() == whole
+
+
 def test_a_sync_that_found_no_room_is_a_failed_sync(storage: Any) -> None:
     """The bytes were taken in and never reached the disk: nothing of the kind can be undone (P8)."""
     storage.append()
