@@ -28,7 +28,10 @@ class ClockErrors:
         world = self._world
         if process is not world.driver:
             return
-        errors_ms = [node.clock.now_ms() - EPOCH_MS - world.now_ms for node in world.nodes.values()]
+        # The cluster time stays wrong after a machine's clock has returned, until the clocks are compared again.
+        machines = world.nodes.values()
+        clocks = [*(one.clock for one in machines), *(one.node.context.clock for one in machines if one.node)]
+        errors_ms = [clock.now_ms() - EPOCH_MS - world.now_ms for clock in clocks]
         extremes = min(errors_ms), max(errors_ms)
         if self._extremes_ms[-2:] == [extremes, extremes]:
             self._times_ms[-1] = world.loop.time() * 1000

@@ -307,3 +307,21 @@ def test_clock_errors_count_only_while_they_last() -> None:
     world.run(skew)
     spreads = [errors.spread_ms(start_ms, start_ms + 600) for start_ms in (100, 1_500, 2_200, 2_900, 4_000)]
     assert spreads == [0, 700, 700, 700, 0]
+
+
+def test_clock_errors_count_until_the_cluster_time_has_returned() -> None:
+    world = World(1)
+    errors = ClockErrors(world)
+    world.observers.append(errors)
+
+    async def skew() -> int:
+        await world.start()
+        for skew_ms, duration_ms in ((400_000, 15_300), (0, 0)):
+            for node in world.nodes.values():
+                node.clock.skew_ms = skew_ms
+            await world.sleep_ms(duration_ms)
+        for _ in range(5):
+            await world.sleep_ms(10)
+        return errors.spread_ms(world.now_ms - 10, world.now_ms)
+
+    assert world.run(skew) > 399_000
