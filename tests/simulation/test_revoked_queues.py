@@ -98,9 +98,33 @@ async def test_an_added_partition_does_not_bring_back_an_earlier_user(teams):
     await reset(teams.ann)
     await teams.root.admin.create_partitions("jobs", 3)
     async with teams.denied("jobs", READ):
-        for partition in (2, 0):
-            await send(teams, b"secret", partition)
-            assert await teams.values("dlq.g", after_ms=WAIT_MS) == []
+        for partition, value in ((2, b"for bob"), (0, b"secret")):
+            await send(teams, value, partition)
+            assert await teams.values("dlq.g", after_ms=WAIT_MS) == [b"for bob"]
+
+
+@with_teams(**SETTINGS)
+async def test_a_reset_of_one_partition_does_not_release_the_others(teams):
+    await create_topics(teams)
+    await teams.root.admin.create_partitions("jobs", 2)
+    await work(teams.ann)
+    await reset(teams.root)
+    await check_that_letters_wait(teams, partition=1)
+
+
+@with_retention
+async def test_a_returning_leader_does_not_bring_back_an_earlier_user(teams):
+    admin = teams.root.admin
+    await create_topics(teams)
+    for replicas, user in (([0, 1], teams.bob), ([1, 0], teams.ann), ([0, 1], None)):
+        await admin.wait_for_moves(await admin.move_partitions({("jobs", 0): replicas}))
+        await admin.elect_leaders([("jobs", 0)])
+        await teams.world.sleep_ms(1_000)
+        assert (await admin.describe_topic("jobs")).partitions[0].leader_id == replicas[0]
+        if user:
+            await work(user)
+            await teams.world.sleep_ms(2_000)
+    await check_that_letters_wait(teams)
 
 
 @with_retention

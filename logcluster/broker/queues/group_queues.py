@@ -99,8 +99,8 @@ class GroupQueues:
         self.group = group
         self.consumer = ""
         """The first user who has consumed since the group was loaded."""
-        self.authors: dict[str, str] = {}
-        """By topic, the last user who has done so; see `QueueProgress.author`."""
+        self._authors: dict[str, str] = {}
+        """By topic, the user of the last session that has asked for records since the last check."""
         self.account = environment.pools["queue_workers"].account()
         self.policy = policy
         self.queues: dict[TopicIdPartition, QueuePartitionDriver] = {}
@@ -162,7 +162,10 @@ class GroupQueues:
     def _check(self) -> None:
         """Let the queues follow their logs, and notify the workers of stalls."""
         self._check_timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_MS / 1000, self._check)
+        authors, self._authors = self._authors, {}
         for queue in self.queues.values():
+            if queue.topic in authors:
+                queue.last_author = authors[queue.topic]
             queue.check()
         stalls = self._stalls.check(self.queues.values(), self._environment.clock.monotonic_ms())
         self.sessions.set_state(self.sessions.state._replace(stalls=stalls))
@@ -284,13 +287,14 @@ class GroupQueues:
             session_ids=lambda: self._sessions_of(replica.topic),
             credit=lambda: self._credit_for(replica.topic),
             consumer=lambda: self.consumer,
-            authors=self.authors,
             on_available=self._on_available,
             on_over=self._on_queue_over,
             reset_offset=reset_offset,
         )
         self._on_open(queue)
         for session in self.sessions.by_id.values():
+            if session.author and replica.topic in session.topics:
+                queue.last_author = session.author
             if key in session.held:
                 queue.on_session(session.session_id, session.held.pop(key))
         return queue
@@ -344,7 +348,7 @@ class GroupQueues:
 
     def _note_author(self, session: QueueSession) -> None:
         if session.author:
-            self.authors.update(dict.fromkeys(session.topics, session.author))
+            self._authors.update(dict.fromkeys(session.topics, session.author))
 
     def end_session(self, session_id: str) -> None:
         """A worker leaves in peace; nothing happens if it is gone already."""

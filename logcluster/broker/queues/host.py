@@ -200,16 +200,12 @@ class LocalQueues:
         group.account.add(owner, group_bytes)
         return group
 
-    def _group_for(self, name: str, leadership: Leadership, user: str, author: str) -> GroupQueues:
+    def _group_for(self, name: str, user: str, leadership: Leadership) -> GroupQueues:
         """As `_admit`, but quick for a loaded queue. The broker's own requests have no user, and are not refused."""
         known = self._groups.get(name)
         if not user or (known and known.consumer and leadership.replica.topic_id_partition in known.queues):
-            group = self.group(name)
-        else:
-            group = self._admit(name, user, (leadership,))
-        if author:
-            group.authors[leadership.replica.topic] = author
-        return group
+            return self.group(name)
+        return self._admit(name, user, (leadership,))
 
     def _on_open(self, queue: QueuePartitionDriver) -> None:
         self.on_open(queue)  # may be replaced after a group was created
@@ -382,7 +378,8 @@ class LocalQueues:
             raise InvalidRequest(f"the start offset of a queue must not be negative, got {start_offset}")
         leadership = self.leadership(item)
         self.check_state_available(group, leadership)
-        queue = self._group_for(group, leadership, user, author).reset(leadership, start_offset)
+        queue = self._group_for(group, user, leadership).reset(leadership, start_offset)
+        queue.last_author = author
         await queue.require_core(timeout_ms=timeout_ms)
         await queue.keep()
 
@@ -436,7 +433,9 @@ class LocalQueues:
     def open(self, group: str, item: NamesPartition, user: str = "", author: str = "") -> QueuePartitionDriver:
         """Return a group's queue in a partition, and create it if it is missing. Raises as `leadership` does."""
         leadership = self.leadership(item)
-        return self._group_for(group, leadership, user, author).open(leadership)
+        queue = self._group_for(group, user, leadership).open(leadership)
+        queue.last_author = author or queue.last_author
+        return queue
 
     # -- workers -------------------------------------------------------------------------------------------------
 
@@ -541,8 +540,9 @@ class LocalQueues:
             LogClusterError: as `QueuePartitionDriver.settle`.
         """
         leadership = self.leadership(item)
-        found = self._group_for(group, leadership, user, author)
+        found = self._group_for(group, user, leadership)
         queue = found.open(leadership)
+        queue.last_author = author or queue.last_author
         if transaction is None:
             queue.settle(session_id, settlements, notify)
         else:

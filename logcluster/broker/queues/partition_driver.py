@@ -7,7 +7,7 @@ the workers, and stores every decision. `core.queues` makes the decisions, and t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
 
@@ -69,7 +69,6 @@ class QueuePartitionDriver:
         session_ids: returns the sessions that are currently open.
         credit: returns how many records the workers are waiting for.
         consumer: see `QueueBudget`.
-        authors: see `GroupQueues`.
         on_available: called when records may be available.
         on_over: called once when the driver ends. The leadership may continue.
         reset_offset: discard the stored state and start here, or at the nearest offset that the log has.
@@ -81,6 +80,7 @@ class QueuePartitionDriver:
         failure: why the state cannot be loaded at present.
         limit, pin: set by the topic's supervisor. `pin` is the message and hint of the stall `log-pinned`.
         pinned_bytes: the size of the finished records that this queue keeps on disk, also set by the supervisor.
+        last_author: the last user under this leadership; see `QueueProgress.author`. It is stored within a second.
         inherited_author: that of another partition of the queue, for a state that has none.
         held_back: set by the stall check: the offset of the oldest open transaction, and when it was first seen.
     """
@@ -96,7 +96,6 @@ class QueuePartitionDriver:
         session_ids: Callable[[], Iterable[str]],
         credit: Callable[[], int],
         consumer: Callable[[], str],
-        authors: Mapping[str, str],
         on_available: Callable[[QueuePartitionDriver], None],
         on_over: Callable[[QueuePartitionDriver], None],
         reset_offset: int | None = None,
@@ -114,7 +113,7 @@ class QueuePartitionDriver:
         self.limit: Limit | None = None
         self.pin: tuple[str, str] | None = None
         self.pinned_bytes = 0
-        self.inherited_author = ""
+        self.last_author = self.inherited_author = ""
         self._receivers_until_ms = 0
         self.held_back: tuple[int, int] | None = None
         self.credit = credit
@@ -124,7 +123,6 @@ class QueuePartitionDriver:
         self._environment = environment
         self._policy = policy
         self._session_ids = session_ids
-        self._authors = authors
         self._on_available, self._on_over = on_available, on_over
         self._returned: dict[str, Sequence[HeldRange] | None] = {}
         """Sessions that came, with what they hold, before the state was there."""
@@ -262,7 +260,7 @@ class QueuePartitionDriver:
     def _follow_author(self, core: QueuePartitionState) -> None:
         """Store a new author. A user's workers differ in their addresses, and need not replace each other."""
         access, stored = self._environment.letters.access, core.author
-        author = self._authors.get(self.topic) or stored or self.inherited_author
+        author = self.last_author or stored or self.inherited_author
         if author != stored and (
             principal_of(author) != principal_of(stored)
             or access.is_deleted(stored)
@@ -411,7 +409,7 @@ class QueuePartitionDriver:
         self.reader.follow_queue()
         if self._copier is not None:
             self._copier.retry_postponed()
-        if self._authors and self.core is not None:
+        if self.last_author and self.core is not None:
             self._follow_author(self.core)
         if (core := self.core) is not None and not (core.is_empty and self.budget.is_idle):
             if core.parking.sweep(self._environment.clock.now_ms()) or core.parked.count or core.pressure:
