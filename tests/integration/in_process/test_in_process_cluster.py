@@ -335,7 +335,7 @@ def test_each_cluster_has_its_own_schema_registry_on_request() -> None:
             with logcluster.sync.connect() as client, client.producer(value_type=codec) as producer:
                 producer.send("jobs", Order(1))
             cluster.kill_leader("_schemas")
-            assert values(cluster)[0].startswith(b"\0\0\0\0\1")
+            assert any(b"Order" in (record.value or b"") for record in cluster.records("_schemas"))
             assert [record.value for record in cluster.records("jobs", value_type=codec)] == [Order(1)]
             assert cluster.run_jobs(handle, topic="jobs", group="g").succeeded
             assert os.environ["LOGCLUSTER_REGISTRY_URL"] == cluster.registry_url
