@@ -94,6 +94,14 @@ class CompiledModules(BuildHookInterface[Any]):
         build_data["infer_tag"] = True
 
 
+def _throw_with_one_argument(runtime: Path) -> None:
+    """Work around mypyc issue 1214. Under `-W error`, the deprecated call would replace the exception of an `await`."""
+    source, call = runtime.read_text(encoding="utf-8"), "(_m, type, value, traceback, NULL)"
+    if source.count(call) != 1:
+        raise RuntimeError(f"mypyc's {runtime.name} has changed; check whether issue 1214 still needs this patch")
+    runtime.write_text(source.replace(call, "(_m, value, NULL)"), encoding="utf-8")
+
+
 def compile_modules(target: Path) -> None:
     """Compile the modules of the current directory into `target / "lib"`."""
     from mypyc.build import mypycify
@@ -115,6 +123,7 @@ def compile_modules(target: Path) -> None:
         target_dir=str(target / "c"),
         group_name="logcluster",
     )
+    _throw_with_one_argument(target / "c" / "misc_ops.c")
     build = Distribution({"name": "logcluster", "ext_modules": extensions}).get_command_obj("build_ext")
     build.build_lib, build.build_temp = str(target / "lib"), str(target / "objects")
     build.ensure_finalized()
