@@ -85,6 +85,9 @@ class Policy:
     def check(self, *arguments: Any) -> None:
         self._ask(arguments[1] if len(arguments) > 1 else "storage")
 
+    def author_of(self, caller: Any) -> str:
+        return ""
+
     def header_filter(self, caller: Any, topic: str) -> None:
         return None
 
