@@ -729,7 +729,7 @@ class PartitionLog:
     def close(self, *, clean: bool) -> None:
         """Close the log; idempotent; blocks. With `clean`, first write what a restart needs (`LogFiles.finish`).
 
-        Raises: StorageFailure, DiskFull: the shutdown was not clean.
+        Raises: StorageFailure, DiskFull, Overloaded: the shutdown was not clean.
         """
         if isinstance(self._health.failure, ShuttingDown):
             return
@@ -738,7 +738,7 @@ class PartitionLog:
                 self._health.check_usable()
                 invariant(self.files.in_flight is None, "a log must not be closed during a flush", log=repr(self))
                 with self.files.sync_lock:
-                    self._health.on_disk(partial(self.files.finish, is_small=self.is_small))
+                    self._health.attempt(partial(self.files.finish, is_small=self.is_small))
                 self.flushed_offset = self.log_end_offset
         finally:
             self.files.close()

@@ -319,7 +319,7 @@ class Replica:
         """Close the log. A clean close of a large log first writes a producer snapshot. Blocks on the disk.
 
         Raises:
-            StorageFailure, DiskFull: the shutdown was not clean.
+            StorageFailure, DiskFull, Overloaded: the shutdown was not clean.
         """
         log = self.log
         # An empty log has a synced snapshot at its end, which an unsynced one must not replace.

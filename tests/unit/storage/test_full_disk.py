@@ -97,11 +97,12 @@ def test_a_segment_that_cannot_be_made_is_tried_again(storage: Any) -> None:
     assert storage.log.log_end_offset == end + 20
 
 
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EMFILE])
 @pytest.mark.parametrize("file", [".index", "leader-epochs", "checkpoint", "clean-shutdown"])
-def test_a_shutdown_without_room_is_unclean_but_no_failure(storage: Any, file: str) -> None:
+def test_a_shutdown_without_room_is_unclean_but_no_failure(storage: Any, file: str, number: int) -> None:
     storage.append(200, leader_epoch=1)
     whole = storage.read_all()
-    storage.disk.fail_next("open", errno.ENOSPC, path_contains=file)
+    storage.disk.fail_next("open", number, path_contains=file)
     assert not storage.manager.close(clean=True, broker_epoch=1)
     assert storage.failures == []
     storage.open()
