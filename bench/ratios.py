@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import statistics
 import sys
@@ -9,8 +10,13 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 
+import psutil
+
 Figures = Mapping[str, float]
 IDLE_CORES = 0.2
+TOUCHED_BYTES_MIN = 256 << 20
+BULK_BYTES_PER_S = 1 << 30
+"""More than three replicas write together on the machines of the manual."""
 
 
 def processor_s(pids: Iterable[int]) -> float:
@@ -29,6 +35,16 @@ def settle(pids: Sequence[int], *, interval_s: float = 0.3, timeout_s: float = 3
         if processor_s(pids) - used_s < IDLE_CORES * interval_s:
             break
     os.sync()
+
+
+def touch_memory(size_bytes: float = 0) -> None:
+    """Allocate and free the memory that the next step will fill, or at most half of what is available.
+
+    A virtual machine gives free pages back to its host. The first use of such a page is many times slower than that of
+    a recently freed one, and would decide every measurement that fills the page cache.
+    """
+    size_bytes = min(TOUCHED_BYTES_MIN + size_bytes, psutil.virtual_memory().available / 2)
+    mmap.mmap(-1, int(size_bytes), flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
 
 
 def compared(pairs: Sequence[tuple[Figures, Figures]]) -> dict[str, dict[str, float]]:
@@ -75,6 +91,7 @@ def in_turns[System](
     for turn in range(rounds):
         for side, start in sides.items():
             with start() as system:
+                touch_memory(BULK_BYTES_PER_S)
                 results[side].append(measure(system))
             print(f"round {turn + 1}, {side}:", *map(rounded, results[side][-1]), file=sys.stderr)
     return results

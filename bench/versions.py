@@ -13,6 +13,9 @@ A ratio is new / old: the median over adjacent pairs of measurements, with its q
 - Side by side: otherwise both clusters keep running, and take short slices of work in turn, so that changes in the
   machine's speed affect both.
 
+With `--together`, two new clusters work at the same time instead. The rates are then halved, but the ratio of CPU times
+is several times more precise on a machine whose speed varies.
+
 Three kinds of clients do the work:
 
 - `go`: franz-go or amqp091-go in bench/compare/load. Needs Go, and versions with the Kafka and AMQP listeners.
@@ -37,13 +40,14 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from itertools import groupby
+from concurrent.futures import ThreadPoolExecutor
+from itertools import cycle, groupby, islice, product
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import psutil
 from programs import CheckedLog, Load, built_generator, running_load
-from ratios import Figures, compared, processor_s, rounded, settle, table
+from ratios import BULK_BYTES_PER_S, Figures, compared, processor_s, rounded, settle, table, touch_memory
 
 HERE = Path(__file__).resolve().parent
 SIDE = HERE / "versions_side.py"
@@ -191,6 +195,7 @@ class Target:
 
     def measure(self, row: Row, warm_up_s: float, seconds: float) -> Figures:
         os.sync()
+        touch_memory(BULK_BYTES_PER_S * seconds)
         if row.client == "go":
             figures = self._generate(WORKS[row.work], row.flush_mode, warm_up_s, seconds)
         else:
@@ -257,6 +262,14 @@ def alone(rows: Sequence[Row], start: Start, options: argparse.Namespace) -> Ite
             yield row, name, start(stack, name).measure(row, options.warm_up, options.alone_seconds)
 
 
+def together(rows: Sequence[Row], start: Start, options: argparse.Namespace) -> Iterator[tuple[Row, str, Figures]]:
+    for names, row in product(islice(cycle([("old", "new"), ("new", "old")]), options.rounds), rows):
+        with contextlib.ExitStack() as stack, ThreadPoolExecutor() as threads:
+            targets = [start(stack, name) for name in names]
+            running = [threads.submit(one.measure, row, options.warm_up, options.alone_seconds) for one in targets]
+            yield from ((row, name, figures.result()) for name, figures in zip(names, running, strict=True))
+
+
 def side_by_side(rows: Sequence[Row], start: Start, options: argparse.Namespace) -> Iterator[tuple[Row, str, Figures]]:
     with contextlib.ExitStack() as stack:
         targets = {name: start(stack, name) for name in ("old", "new")}
@@ -281,7 +294,8 @@ def measure(versions: dict[str, Version], options: argparse.Namespace) -> Iterat
 
         for work, rows in groupby(chosen, lambda row: row.work):
             runs: dict[Row, dict[str, list[Figures]]] = {row: {"old": [], "new": []} for row in rows}
-            for row, name, figures in (alone if WORKS[work].is_alone else side_by_side)(list(runs), start, options):
+            schedule = together if options.together else alone if WORKS[work].is_alone else side_by_side
+            for row, name, figures in schedule(list(runs), start, options):
                 runs[row][name].append(figures)
                 print(
                     f"{time.monotonic() - begin:4.0f} s ", *row, f"{name}: {figures['per_s']:,.0f}/s", file=sys.stderr
@@ -319,6 +333,7 @@ def main() -> None:
     parser.add_argument("--python", default=sys.executable, metavar="INTERPRETER", help="interpreter for both versions")
     add = parser.add_argument
     add("--rounds", type=int, default=3, help="default: %(default)s")
+    add("--together", action="store_true", help="load both versions at the same time, for --alone-seconds")
     add("--slices", type=int, default=2, help="pairs per round, side by side (default: %(default)s)")
     add("--seconds", type=float, default=0.7, help="of each such slice (default: %(default)s)")
     add("--alone-seconds", type=float, default=5, help="a multiple of the checkpoint interval (default: %(default)s)")

@@ -30,7 +30,7 @@ from bench.compare.results import (
 from bench.compare.systems import SYSTEMS, Client, Servers
 from bench.compare.usage import cpu_usage
 from bench.programs import CheckedLog, running_load
-from bench.ratios import settle
+from bench.ratios import BULK_BYTES_PER_S, settle, touch_memory
 
 FAILURES = (OSError, RuntimeError, subprocess.SubprocessError, psutil.Error)
 LEAD_IN_SHARE = 0.2
@@ -71,6 +71,7 @@ def schedule(systems: Sequence[str], rounds: int) -> list[list[Turn]]:
 
 
 def _measured(plan: Plan, servers: Servers, log: CheckedLog, **step: float) -> dict[str, Any]:
+    touch_memory(BULK_BYTES_PER_S * plan.seconds * (1 + LEAD_IN_SHARE))
     with cpu_usage(servers.pids, log.pid) as usage:
         figures = log.step(**step, lead_in_s=plan.seconds * LEAD_IN_SHARE, seconds=plan.seconds)
     log.verify()
