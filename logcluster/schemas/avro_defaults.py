@@ -1,6 +1,7 @@
 """Turns the JSON defaults of an Avro schema into values of their types.
 
-Pure. fastavro takes a default as it is in JSON when it writes, and ignores its logical type when it reads.
+Pure. fastavro takes a default as it is in JSON when it writes. When it reads, it applies the logical type only from
+release 1.17, and not exactly (see `avro_logical`).
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _COERCED: Final = frozenset({"float", "double", "array", "map", "record", "error
 
 def with_defaults(parsed: ParsedAvro, *, for_reading: bool) -> Any:
     """The schema for fastavro, with converted defaults. One that does not match its type stays as it is."""
-    schema, named = parsed.for_fastavro()
+    schema, named = parsed.for_fastavro(_without_logical_type if for_reading else None)
     for name, definition in named.items():
         originals = parsed.named_types.get(name, {}).get("fields", ())
         for field, original in zip(definition.get("fields", ()), originals, strict=False):
@@ -45,6 +46,11 @@ def with_defaults(parsed: ParsedAvro, *, for_reading: bool) -> Any:
                 if for_reading and index and defaults.definition(kind[0])["type"] in _COERCED:
                     field["type"].insert(0, field["type"].pop(index))
     return schema
+
+
+def _without_logical_type(schema: dict[str, Any], _field: tuple[str, ...]) -> dict[str, Any]:
+    """Stored values get the writer's logical type. fastavro would apply the reader's only to a converted default."""
+    return {key: value for key, value in schema.items() if key != "logicalType"}
 
 
 class _Defaults:
