@@ -495,10 +495,11 @@ async def _phases(parts: _Parts, mode: Mode) -> None:
     findings += await workload.catch_up_groups(LIVENESS_TIMEOUT_MS)
     await workload.finish_queue(parts.invariants.queues)
     await workload.stop()
-    await _converge(parts, frozenset(excused))
     for gateway in gateways:
+        # No finding yet: a simulated link carries one write at a time, and the gateway's clients can saturate it.
+        await _converge(world, frozenset(excused))
         await gateway.finish()
-        await _converge(parts, frozenset(excused))
+    findings += await _converge(world, frozenset(excused))
     findings += await workload.drain()
     findings += await workload.check_schedules()
     findings += await workload.check_recurrences()
@@ -531,20 +532,12 @@ def _hardships(parts: _Parts) -> dict[str, bool]:
     return {"power_loss": "power_loss" in kinds, "disk_damage": bool(kinds & {"damage", "wipe"})}
 
 
-async def _converge(parts: _Parts, excused: frozenset[str]) -> None:
+async def _converge(world: World, excused: frozenset[str]) -> list[Finding]:
     """Wait until every broker is active and every replica of every partition that promises anything is in sync."""
-    world = parts.world
-
-    def missing() -> list[str]:
-        return not_converged(world, excused)
-
     deadline_ms = world.now_ms + CONVERGENCE_TIMEOUT_MS
-    while missing():
-        if world.now_ms >= deadline_ms:
-            for detail in missing()[:FINDINGS_MAX]:
-                parts.findings.append(Finding("no-convergence", detail, world.now_ms, "liveness"))
-            return
+    while (missing := not_converged(world, excused)) and world.now_ms < deadline_ms:
         await world.sleep_ms(50)
+    return [Finding("no-convergence", detail, world.now_ms, "liveness") for detail in missing[:FINDINGS_MAX]]
 
 
 def not_converged(world: World, excused: frozenset[str]) -> list[str]:
