@@ -10,27 +10,17 @@ load has its own section in the manual, so either can be published without repea
 from __future__ import annotations
 
 import argparse
-import os
-import platform
-import re
 import signal
-import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-import psutil
-
 from bench.compare import charts, installs, rounds, tables
 from bench.compare.results import LABELS, SHAPES, Results
 from bench.compare.systems import SPREAD_SYSTEMS, SYSTEMS
+from bench.publishing import MEASUREMENTS, absolute, commit, machine
 
 DOCS = installs.ROOT / "docs"
-MEASUREMENTS = installs.ROOT / "bench" / "measurements.toml"
-
-
-def absolute(text: str) -> Path:
-    return Path(text).expanduser().absolute()
 
 
 def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
@@ -72,22 +62,6 @@ def command(options: argparse.Namespace) -> str:
         f"python -m bench.compare --rounds {options.rounds} --seconds {options.seconds:g} "
         f"{load} --jvm-warm-up {options.jvm_warm_up:g}{systems}"
     )
-
-
-def machine(data: Path) -> str:
-    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
-    mounts = [one for one in psutil.disk_partitions(all=True) if data.resolve().is_relative_to(one.mountpoint)]
-    filesystem = max(reversed(mounts), key=lambda one: len(one.mountpoint)).fstype
-    return (
-        f"{len(os.sched_getaffinity(0))} cores ({model[1] if model else platform.machine()}), "
-        f"{psutil.virtual_memory().total / 2**30:.0f} GiB, {filesystem}, Python {platform.python_version()}"
-    )
-
-
-def commit() -> str:
-    """The commit of the checkout, or an empty string outside a repository."""
-    arguments = ["git", "-C", str(installs.ROOT), "describe", "--always", "--abbrev=8", "--dirty", "--exclude=*"]
-    return subprocess.run(arguments, capture_output=True, text=True, check=False).stdout.strip()
 
 
 def measure(options: argparse.Namespace, path: Path) -> None:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Sequence
-from itertools import groupby, product
+from itertools import product
 
+from bench import publishing
 from bench.compare.results import (
     CALLER_SIZE_BYTES,
     LABELS,
@@ -22,11 +21,10 @@ from bench.compare.results import (
     server_s_per_million,
     thousands_per_s,
 )
-from bench.ratios import rounded, table
+from bench.publishing import Part
+from bench.ratios import rounded
 
 UNITS = "Thousand records per second (median and range), and CPU seconds per million (servers + client):"
-Part = str | list[str]
-"""A paragraph or a table row."""
 
 
 def _throughput_cells(rounds: Sequence[Measurement]) -> list[str]:
@@ -103,11 +101,8 @@ def _parts(results: Results) -> list[Part]:
 
 def markdown(results: Results) -> str:
     """The conditions of the run, and its tables."""
-    blocks = [f"Measured with `{results.command}` on {results.machine}: {_build(results)}."]
-    for is_text, parts in groupby(_parts(results), key=lambda part: isinstance(part, str)):
-        first, *rest = parts
-        blocks += [first, *rest] if is_text else [table(first, rest)]
-    return "\n\n".join(blocks) + "\n"
+    conditions = f"Measured with `{results.command}` on {results.machine}: {_build(results)}."
+    return publishing.markdown([conditions, *_parts(results)])
 
 
 def recorded(measurements: str, results: Results) -> str:
@@ -120,11 +115,4 @@ def recorded(measurements: str, results: Results) -> str:
         "command": results.command,
         "commit": results.commit,
     }
-    # JSON's strings and arrays are also TOML's.
-    lines = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in fields.items()]
-    lines += ["results = [", *(f"    {json.dumps(part, ensure_ascii=False)}," for part in _parts(results)), "]"]
-    entry = "\n".join([f"[{name}]", *lines])
-    text, count = re.subn(rf"^\[{name}\]$.*?^\]$", lambda _: entry, measurements, flags=re.DOTALL | re.MULTILINE)
-    if count != 1:
-        raise ValueError(f"the measurements must contain the entry [{name}]")
-    return text
+    return publishing.with_entry(measurements, name, fields, _parts(results))

@@ -1,0 +1,1 @@
+"""The load generators: one program for each language."""
