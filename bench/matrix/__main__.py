@@ -1,7 +1,7 @@
 """Times every feature through every interface, beside Apache Kafka, RabbitMQ and ElasticMQ.
 
 Prints tables, and saves them as JSON. Requires Linux, Go, Node.js, Java, Maven, and micromamba or conda. The exit
-code is 1 if a cell fails.
+code is 1 if a cell fails. docs/development/testing.md describes the method.
 
     python -m bench.matrix
     python -m bench.matrix --rows queue delay --interfaces go amqp --runs small --peers
@@ -14,9 +14,10 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
 from functools import partial
+from itertools import cycle, product
 from pathlib import Path
 
 import msgspec
@@ -27,10 +28,9 @@ from bench.matrix import systems, tables
 from bench.matrix.cases import INPUTS, INTERFACES, ROWS, RUNS, TOPIC_INTERFACES
 from bench.matrix.cells import Cells
 from bench.matrix.generators import Generators, build
-from bench.matrix.systems import PEERS, Servers
+from bench.matrix.systems import PEERS
 from bench.matrix.tables import OURS, Cell, Results
-from bench.publishing import MEASUREMENTS, absolute
-from logcluster.runtime.build import running_build
+from bench.publishing import absolute
 
 JUST_IN_TIME = ("java", "typescript")
 WARM_UP_STEP_S = 0.7
@@ -48,93 +48,80 @@ def parse() -> argparse.Namespace:
     add("--jvm-warm-up", type=float, default=90, metavar="SECONDS", help="of a peer (default: %(default)s)")
     add("--cache", type=absolute, default="~/.cache/logcluster-compare", help="for programs and data")
     add("--output", type=Path, default="build/matrix.json", help="default: %(default)s")
-    add("--publish", action="store_true", help="record the results in bench/measurements.toml, unless a cell fails")
     options = parser.parse_args()
     if options.seconds <= 0:
         parser.error("--seconds must be positive")
     return options
 
 
-class Matrix:
-    """Measures one cluster at a time, and saves the results after each cell."""
+def chosen_cells(options: argparse.Namespace) -> list[Cell]:
+    """Cells that are compared follow each other, because the machine's speed varies from minute to minute."""
+    cells = []
+    for name, row, interface in product(INPUTS, options.rows, INTERFACES):
+        runs = [run for run in options.runs if RUNS[run].input == name]
+        if interface in options.interfaces and interface in ROWS[row].interfaces:
+            cells += [Cell(run, OURS, row, interface) for run in runs]
+        for system in options.peers if name in runs else ():
+            peer = PEERS[system]
+            if peer.interface == interface and peer.offers(row) and set(peer.compared) & set(options.interfaces):
+                cells.append(Cell(name, system, row, interface))
+    return cells
 
-    def __init__(self, options: argparse.Namespace, commands: Mapping[str, Sequence[str]], results: Results) -> None:
-        self._options, self._commands, self._results = options, commands, results
-        self._begin = time.monotonic()
 
-    def measure(
-        self, start: Callable[[Path, Path], AbstractContextManager[Servers]], cells: Sequence[Cell], warm_up_s: float
-    ) -> None:
-        if not cells:
+def start_clusters(stack: ExitStack, cells: Sequence[Cell], options: argparse.Namespace) -> dict[Cell, Cells]:
+    """Start and warm up the clusters of the cells, and return what measures each."""
+    commands = {name: build(name, options.cache) for name in {"kafka", *options.interfaces}}
+    clusters: dict[tuple[str, bool], list[Cell]] = {}
+    for cell in cells:
+        clusters.setdefault((cell.system, RUNS[cell.run].is_secure), []).append(cell)
+    benches = {}
+    for (system, is_secure), own in clusters.items():
+        start = partial(systems.logcluster, is_secure=is_secure) if system == OURS else PEERS[system].start
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="data-", dir=options.cache)))
+        servers = stack.enter_context(start(folder, options.cache))
+        generators = Generators(stack, commands, servers)
+        for run in {cell.run for cell in own}:
+            bench = Cells(generators, servers, INPUTS[RUNS[run].input], folder / f"{run}.jsonl")
+            in_run = [cell for cell in own if cell.run == run]
+            bench.prepare({ROWS[cell.row].topic for cell in in_run if cell.interface in TOPIC_INTERFACES} - {""})
+            benches |= dict.fromkeys(in_run, bench)
+        warm_up(own, benches, options.jvm_warm_up if system != OURS and PEERS[system].is_jvm else 0)
+    return benches
+
+
+def warm_up(cells: Sequence[Cell], benches: Mapping[Cell, Cells], servers_s: float) -> None:
+    """Run each kind of work once, for internal topics, and again in each client with a just-in-time compiler."""
+    deadline = time.monotonic() + servers_s
+    kinds: dict[object, Cell] = {}
+    for cell in cells:
+        row = ROWS[cell.row]
+        kinds.setdefault((row.action, row.delay_ms, cell.interface in JUST_IN_TIME and cell.interface), cell)
+    for number, cell in enumerate(cycle(kinds.values())):
+        if number >= len(kinds) and time.monotonic() > deadline:
             return
-        with ExitStack() as stack:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="data-", dir=self._options.cache)))
-            servers = stack.enter_context(start(folder, self._options.cache))
-            generators = Generators(stack, self._commands, servers)
-            for run in dict.fromkeys(cell.run for cell in cells):
-                bench = Cells(generators, servers, INPUTS[RUNS[run].input], folder / "input.jsonl")
-                chosen = [cell for cell in cells if cell.run == run]
-                bench.prepare({ROWS[cell.row].topic for cell in chosen if cell.interface in TOPIC_INTERFACES} - {""})
-                if run == cells[0].run:
-                    self._warm_up(bench, chosen, warm_up_s)
-                for cell in chosen:
-                    self._measure(bench, cell)
-
-    def _warm_up(self, bench: Cells, cells: Sequence[Cell], servers_s: float) -> None:
-        """Run each kind of work once, for internal topics, and again in each client with a just-in-time compiler."""
-        deadline = time.monotonic() + servers_s
-        kinds: dict[object, Cell] = {}
-        for cell in cells:
-            row = ROWS[cell.row]
-            kinds.setdefault((row.action, row.delay_ms, cell.interface in JUST_IN_TIME and cell.interface), cell)
-        for cell in kinds.values():
-            bench.measure(ROWS[cell.row], cell.interface, WARM_UP_STEP_S)
-        while time.monotonic() < deadline:
-            for cell in cells:
-                bench.measure(ROWS[cell.row], cell.interface, self._options.seconds)
-
-    def _measure(self, bench: Cells, cell: Cell) -> None:
-        name = ", ".join(msgspec.structs.astuple(cell))
-        try:
-            rate = bench.measure(ROWS[cell.row], cell.interface, self._options.seconds)
-            self._results.rates.append((cell, rate))
-            print(f"{time.monotonic() - self._begin:4.0f} s  {name}: {rate:,.0f}/s", file=sys.stderr)
-        except FAILURES as error:
-            self._results.problems.append(f"{name}: {error}")
-            print(self._results.problems[-1], file=sys.stderr)
-        self._options.output.write_bytes(msgspec.json.encode(self._results))
+        with suppress(*FAILURES):  # the measurement reports it
+            benches[cell].measure(ROWS[cell.row], cell.interface, WARM_UP_STEP_S)
 
 
 def main() -> int:
-    options = parse()
+    options, results, begin = parse(), Results(), time.monotonic()
     for folder in (options.cache, options.output.parent):
         folder.mkdir(parents=True, exist_ok=True)
-    ours = [
-        Cell(run, OURS, row, interface)
-        for run in options.runs
-        for row in options.rows
-        for interface in options.interfaces
-        if interface in ROWS[row].interfaces
-    ]
-    command = " ".join(["python -m bench.matrix", *(word for word in sys.argv[1:] if word != "--publish")])
-    results = Results(command, publishing.machine(options.cache), publishing.commit())
-    matrix = Matrix(options, {name: build(name, options.cache) for name in {"kafka", *options.interfaces}}, results)
-    for name, run in RUNS.items():
-        start = partial(systems.logcluster, is_secure=run.is_secure)
-        matrix.measure(start, [cell for cell in ours if cell.run == name], warm_up_s=0)
-    for name in options.peers:
-        peer = PEERS[name]
-        compared = [cell for cell in ours if cell.interface in peer.compared and not RUNS[cell.run].is_secure]
-        cells = dict.fromkeys(
-            Cell(cell.run, name, cell.row, peer.interface) for cell in compared if peer.offers(cell.row)
-        )
-        matrix.measure(peer.start, list(cells), options.jvm_warm_up if peer.is_jvm else 0)
-    parts = tables.parts(results)
-    print(publishing.markdown([*parts, *tables.gaps(results)]))
-    if options.publish and not results.problems:
-        build_name = "plain" if running_build() == "pure" else "compiled"
-        conditions = {"machine": results.machine, "build": build_name, "command": command, "commit": results.commit}
-        MEASUREMENTS.write_text(publishing.with_entry(MEASUREMENTS.read_text(), "matrix", conditions, parts))
+    cells = chosen_cells(options)
+    with ExitStack() as stack:
+        benches = start_clusters(stack, cells, options)
+        for cell in cells:
+            name = ", ".join(msgspec.structs.astuple(cell))
+            try:
+                rate = benches[cell].measure(ROWS[cell.row], cell.interface, options.seconds)
+                results.rates.append((cell, rate))
+                print(f"{time.monotonic() - begin:4.0f} s  {name}: {rate:,.0f}/s", file=sys.stderr)
+            except FAILURES as error:
+                results.problems.append(f"{name}: {error}")
+                print(results.problems[-1], file=sys.stderr)
+            options.output.write_bytes(msgspec.json.encode(results))
+    conditions = f"Commit `{publishing.commit()}`, on {publishing.machine(options.cache)}."
+    print(publishing.markdown([conditions, *tables.parts(results), *tables.gaps(results)]))
     return bool(results.problems)
 
 

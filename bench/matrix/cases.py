@@ -86,7 +86,8 @@ def _order(random: Random, item_count: int) -> dict[str, object]:
     return {"id": random.randbytes(16).hex(), "city": random.choice(["Lima", "Oslo", "Pune", "Accra"]), "items": items}
 
 
-INPUTS = {"small": Input((1, 6), 400_000), "large": Input((200, 600), 8_000)}
+INPUTS = {"small": Input((1, 6), 400_000), "large": Input((200, 480), 10_000)}
+"""About 240 B and 17 KB. Ten large values fit into one request to ElasticMQ."""
 
 
 class Run(NamedTuple):

@@ -109,7 +109,11 @@ class Cells:
     def _on_backlog(self, interface: str, step: Step) -> Result:
         backlog = self._run(interface, replace(step, action="write")).count
         result = self._timed(interface, replace(step, limit=backlog))
-        self._expect(interface, step, backlog - result.count)
+        if interface != "mqtt":
+            self._expect(interface, step, backlog - result.count)
+        elif (missing := backlog - result.count - self._count(interface, step)) > 0:
+            # Repeats are allowed: MQTT does not confirm the acknowledgements before a disconnection.
+            raise RuntimeError(f"{step.name} lacks {missing:,} records")
         return result
 
     def _on_filled_topic(self, row: Row, interface: str, step: Step) -> Result:

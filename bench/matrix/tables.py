@@ -29,11 +29,8 @@ class Cell(msgspec.Struct, frozen=True):
 
 
 class Results(msgspec.Struct):
-    """The conditions of a run, and its records per second."""
+    """Records per second, and the cells that failed."""
 
-    command: str
-    machine: str
-    commit: str
     rates: list[tuple[Cell, float]] = []
     problems: list[str] = []
 

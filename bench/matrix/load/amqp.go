@@ -87,8 +87,9 @@ func (q amqp) transact(s *step, channel *amqp091.Channel) {
 
 func (amqp) work(s *step, channel *amqp091.Channel) {
 	check(channel.Qos(prefetch, 0, false))
-	for delivery := range must(channel.Consume(s.Name, "", false, false, false, false, nil)) {
+	for delivery := range must(channel.Consume(s.Name, s.Name, false, false, false, false, nil)) {
 		if check(delivery.Ack(false)); !s.add(1) {
+			check(channel.Cancel(s.Name, false)) // otherwise RabbitMQ drops the last acknowledgements
 			return
 		}
 	}

@@ -4,11 +4,13 @@ import json
 import shutil
 import subprocess
 import sys
+from argparse import Namespace
 from pathlib import Path
 
 import pytest
 
 from bench.matrix import cells, tables
+from bench.matrix.__main__ import chosen_cells
 from bench.matrix.cases import INTERFACES, ROWS, Input
 from bench.matrix.load.steps import Meter, Result, Step
 from bench.matrix.tables import OURS, Cell, Results
@@ -41,7 +43,7 @@ def measure(server, row, interface, folder):
 
 
 def test_a_cell_is_compared_with_its_peer_our_fastest_or_the_same_without_tls():
-    rows = [part for part in tables.parts(Results("", "", "", RATES)) if part[0] in ("Write", "Back up")]
+    rows = [part for part in tables.parts(Results(RATES)) if part[0] in ("Write", "Back up")]
     assert rows == [
         ["Write", "600,000 (1.5)", "", "30,000 (2)", "150,000 [0.25]"],
         ["Back up", "", "1,000", "", ""],
@@ -50,8 +52,21 @@ def test_a_cell_is_compared_with_its_peer_our_fastest_or_the_same_without_tls():
     ]
 
 
+def test_cells_that_are_compared_follow_each_other():
+    options = Namespace(
+        rows=["delay", "write"], interfaces=["amqp"], runs=["small", "secure"], peers=["kafka", "rabbitmq"]
+    )
+    assert [(cell.row, cell.run, cell.system) for cell in chosen_cells(options)] == [
+        ("delay", "small", OURS),
+        ("delay", "secure", OURS),
+        ("write", "small", OURS),
+        ("write", "secure", OURS),
+        ("write", "small", "rabbitmq"),
+    ]
+
+
 def test_only_gaps_of_more_than_five_are_listed():
-    assert tables.gaps(Results("", "", "", RATES))[2:] == [["Write", "AMQP", "small", "20"]]
+    assert tables.gaps(Results(RATES))[2:] == [["Write", "AMQP", "small", "20"]]
 
 
 @pytest.mark.parametrize(
