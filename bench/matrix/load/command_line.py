@@ -78,16 +78,16 @@ class Commands:
             process.terminate()
             meter.add(len(process.stdout.read()))
 
-    def _copy(self, step: Step, meter: Meter, command: str, topic: str) -> None:
-        with self._running("backup", command, str(self._folder / "backups"), "--topic", topic):
+    def _copy(self, step: Step, meter: Meter, command: str, *options: str) -> None:
+        with self._running("backup", command, str(self._folder / "backups"), "--topic", step.name, *options):
             meter.add(step.limit)
 
     def backup(self, step: Step, meter: Meter) -> None:
-        self._copy(step, meter, "create", step.name)
+        self._copy(step, meter, "create", "--full")  # the folder may have the records from an earlier step
 
     def restore(self, step: Step, meter: Meter) -> None:
         """The step's name is `TOPIC=NEW_NAME`."""
-        self._copy(step, meter, "restore", step.name)
+        self._copy(step, meter, "restore")
 
 
 def main() -> None:
