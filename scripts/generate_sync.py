@@ -29,6 +29,8 @@ class Target:
     base: str = "logcluster.sync.blocking.BlockingContext"
     internal: frozenset[str] = frozenset()
     """Methods that only other parts of the client call. The blocking class omits them."""
+    delegated: frozenset[str] = frozenset()
+    """Methods that the base implements, under the same name with a leading underscore."""
     beside: str = ""
     """The class whose module it shares, because each names the other."""
 
@@ -40,7 +42,13 @@ class Target:
 
 TARGETS = (
     Target("logcluster.client.client", "Client"),
-    Target("logcluster.client.producer", "Producer"),
+    Target(
+        "logcluster.client.producer",
+        "Producer",
+        base="logcluster.sync.sending.BlockingSender",
+        internal=frozenset({"prepare_send"}),
+        delegated=frozenset({"send_nowait", "buffered_size_bytes"}),
+    ),
     Target(
         "logcluster.client.transactions.transaction",
         "Transaction",
@@ -238,6 +246,9 @@ class Writer:
     def _result(self, node: ast.FunctionDef | ast.AsyncFunctionDef, path: str, *, is_property: bool) -> tuple[str, str]:
         """The type of what comes back, and the expression that gives it."""
         returns = node.returns
+        if path == f"self._{node.name}":  # the base takes and returns blocking objects
+            self._blocks(returns or ast.Constant(None))
+            return self.text(returns), f"{path}({passed_on(node.args)})"
         expression = path if is_property else f"{path}({passed_on(node.args)})"
         if "behind(" in expression:
             self.use("logcluster.sync.blocking.behind")
@@ -365,7 +376,7 @@ def write_class(target: Target) -> Writer:
             continue
         if part.name in target.internal:
             continue
-        behind = "self._target."
+        behind = "self._" if part.name in target.delegated else "self._target."
         if part.name in overloaded:  # no variant takes what all of them take together
             behind = f"{writer.use('typing.cast')}({writer.use('typing.Any')}, self._target)."
         writer.function(part, call=behind, indent="    ")

@@ -55,6 +55,7 @@ from logcluster.model.errors import (
     ShuttingDown,
     UnknownServerError,
 )
+from logcluster.model.limits import HEADERS_PER_RECORD_MAX, MIB
 from logcluster.model.text import count_text
 from logcluster.record.expiry import expiry_header
 from logcluster.record.priority import priority_header
@@ -76,8 +77,8 @@ CANCELLED_FLUSH_MS_MAX = 5_000
 _INTERRUPTIONS = (asyncio.CancelledError, KeyboardInterrupt)
 TURN_RECORDS_MAX = 2_000
 """After so many records without a pause, `send_many` lets the loop send."""
-
-
+PREPARED_BYTES_MAX = 1 * MIB
+"""A larger record might not fit into any batch, which its caller must be told."""
 ATTEMPT_MS_MAX = 10_000
 """One request waits no longer for the replicas; then the batch is sent again."""
 
@@ -435,6 +436,37 @@ class Producer(Generic[Value, Key]):
 
     _take: Callable[..., RecordFuture] = send_nowait
     """For internal calls. What a subclass adds to `send_nowait` applies only to calls from the application."""
+
+    def prepare_send(
+        self, topic: str, value: Value, key: Key | None, headers: object, *, count: int
+    ) -> Callable[[], RecordFuture] | None:
+        """Check a record in any thread, and return a function that buffers it on the event loop.
+
+        Returns `None` unless `count` such records would be taken now, and no acknowledgement has to wait for them.
+        Used by the client itself; not for applications.
+        """
+        is_output = self._readers or self._outputs.is_partner or handled_input() is not None
+        if is_output or self._options.transactional_id is not None or self._context.options.traces:
+            return None
+        if type(topic) is not str or topic not in self._routes or not (data := self._encode_early(topic, value, key)):
+            return None
+        value_data, key_data, pairs, _ = checked_record(topic, *data, headers, None)
+        size_bytes = RECORD_OVERHEAD_BYTES + len(value_data or b"") + len(key_data or b"")
+        size_bytes += sum(len(name) + len(content or b"") for name, content in pairs) if pairs else 0
+        free_bytes = self._buffer_size_bytes - self._accumulator.buffered_size_bytes
+        if size_bytes > min(free_bytes // count, PREPARED_BYTES_MAX) or len(pairs) > HEADERS_PER_RECORD_MAX:
+            return None
+        return partial(self._take_prepared, topic, value_data, key_data, pairs)
+
+    def _encode_early(self, topic: str, value: object, key: object) -> tuple[object, object] | None:
+        """Return the value and key as they are stored, or None if only the event loop may encode them."""
+        return value, key
+
+    def _take_prepared(self, topic: str, value: bytes | None, key: bytes | None, headers: Headers) -> RecordFuture:
+        try:
+            return self._take(topic, value, key, headers)
+        except LogClusterError as error:  # another thread has filled or closed the producer in the meantime
+            return self._unrouted.refuse(topic, error)
 
     def _note_output(self, batch: Batch, index: int) -> None:
         """Make acknowledgements wait for a record. A transaction reports its failures when it commits."""

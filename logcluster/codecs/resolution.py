@@ -25,6 +25,8 @@ class Format(NamedTuple):
     allows_none: bool
     name: str
     """The type, for error messages."""
+    is_thread_safe: bool = False
+    """The codec was derived from the type. One that the application has chosen runs only on the event loop."""
 
     @property
     def is_raw(self) -> bool:
@@ -32,7 +34,7 @@ class Format(NamedTuple):
         return self.allows_none and isinstance(self.codec, BytesCodec)
 
 
-RAW: Final = Format(BytesCodec(), True, "bytes")
+RAW: Final = Format(BytesCodec(), True, "bytes", is_thread_safe=True)
 
 
 def codec_for(type_or_codec: object) -> Codec[Any] | TopicCodec[Any]:
@@ -70,7 +72,8 @@ def format_of(form: object, *, is_key: bool = False, is_writer: bool = False) ->
         codec = _codec_of(form, members)
         if is_writer and hasattr(codec, "check_writable"):  # a reader may use the type for other writers' records
             codec.check_writable()
-        return Format(codec, allows_none, type_name(form))
+        is_derived = not any(item is codec for _, metadata in members for item in metadata)
+        return Format(codec, allows_none, type_name(form), is_thread_safe=is_derived)
     except InvalidConfig:
         raise
     except Exception as error:

@@ -190,12 +190,18 @@ class BlockingFuture:
 
     __slots__ = ("_future",)
 
-    def __init__(self, future: RecordFuture) -> None:
+    def __init__(self, future: RecordFuture | None) -> None:
         self._future = future
+        """None while the record is on its way to the event loop."""
 
     def done(self) -> bool:
         """Return whether the record has been acknowledged or has failed."""
-        return self._future.done()
+        return self._future is not None and self._future.done()
+
+    @property
+    def _buffered(self) -> RecordFuture:
+        assert self._future is not None
+        return self._future
 
     def result(self, timeout_ms: int | None = None) -> RecordAck:
         """Wait for the acknowledgement and return it.
@@ -210,9 +216,9 @@ class BlockingFuture:
 
         async def wait() -> RecordAck:
             async with time_limit(timeout_ms):
-                return await self._future
+                return await self._buffered
 
-        return self._future.result() if self._future.done() else thread.run(wait())
+        return self._buffered.result() if self.done() else thread.run(wait())
 
     def exception(self, timeout_ms: int | None = None) -> LogClusterError | None:
         """Wait for the result, and return the error of a failed record or `None`.
@@ -228,5 +234,5 @@ class BlockingFuture:
         except TimeoutError:
             raise
         except Exception:  # noqa: BLE001  # the record's own failure, which the future keeps
-            return self._future.exception()
+            return self._buffered.exception()
         return None

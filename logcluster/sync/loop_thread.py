@@ -179,7 +179,7 @@ class LoopThread:
         Raises: what `work` raises; RuntimeError when no client is open.
         """
         try:
-            loop = self._loop_for_others()
+            loop = self.loop_for_others()
         except BaseException:
             work.close()
             raise
@@ -201,11 +201,12 @@ class LoopThread:
         Raises: what it raises; RuntimeError when no client is open.
         """
         call = _Function(function)
-        self._loop_for_others().call_soon_threadsafe(call.run)
+        self.loop_for_others().call_soon_threadsafe(call.run)
         call.wait()
         return call.result()
 
-    def _loop_for_others(self) -> asyncio.AbstractEventLoop:
+    def loop_for_others(self) -> asyncio.AbstractEventLoop:
+        """Return the loop, or raise RuntimeError if there is none or this is its own thread."""
         loop = self._loop
         if loop is None:
             raise misuse(

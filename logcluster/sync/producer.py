@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Generic
+from typing import Any
 
 from logcluster.client.futures import SentRecords
 from logcluster.client.producer import Producer as _Producer
 from logcluster.client.records import Headers, Key, PartitionKey, RecordAck, Value
 from logcluster.client.transactions.transaction import Transaction as _Transaction
 from logcluster.model.transactions import Outcome
-from logcluster.sync.blocking import BlockingContext, BlockingFuture, behind
+from logcluster.sync.blocking import BlockingFuture, behind
 from logcluster.sync.group_consumer import BlockingGroupConsumer
 from logcluster.sync.queue import BlockingDelivery
+from logcluster.sync.sending import BlockingSender
 
 
-class BlockingProducer(BlockingContext, Generic[Value, Key], of=_Producer):
+class BlockingProducer(BlockingSender[Value, Key], of=_Producer):
     """Writes records to topics. Create it with `Client.producer`.
 
     ```python
@@ -49,7 +50,7 @@ class BlockingProducer(BlockingContext, Generic[Value, Key], of=_Producer):
     @property
     def buffered_size_bytes(self) -> int:
         """The total size of the records that have been neither acknowledged nor failed."""
-        return self._target.buffered_size_bytes
+        return self._buffered_size_bytes()
 
     def transaction(
         self, consumer: BlockingGroupConsumer[Any, Any] | None = None, *, prepare: bool = False
@@ -185,22 +186,18 @@ class BlockingProducer(BlockingContext, Generic[Value, Key], of=_Producer):
             BufferFull: The record does not fit into the remaining `buffer_size_bytes`.
             RequestError: The record is invalid, or the partition does not exist.
         """
-        return BlockingFuture(
-            self._call(
-                lambda: self._target.send_nowait(
-                    topic,
-                    value,
-                    key,
-                    headers,
-                    partition,
-                    timestamp_ms,
-                    deliver_at_ms=deliver_at_ms,
-                    delay_ms=delay_ms,
-                    ttl_ms=ttl_ms,
-                    priority=priority,
-                    message_id=message_id,
-                )
-            )
+        return self._send_nowait(
+            topic,
+            value,
+            key,
+            headers,
+            partition,
+            timestamp_ms,
+            deliver_at_ms=deliver_at_ms,
+            delay_ms=delay_ms,
+            ttl_ms=ttl_ms,
+            priority=priority,
+            message_id=message_id,
         )
 
     def cancel(self, schedule_id: str) -> None:

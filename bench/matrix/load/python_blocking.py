@@ -5,16 +5,16 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from bench.matrix.load.python_async import BUFFERED_BYTES_MAX, client_options
+from bench.matrix.load.python_async import BUFFERED_BYTES_MAX, TURN_RECORDS, client_options
 from bench.matrix.load.steps import Meter, Step, given_access, serve
 from logcluster.sync import BlockingClient, connect
 
 
 def write(client: BlockingClient, step: Step, meter: Meter) -> None:
     with client.producer() as producer:
-        for key, value in meter.records():
+        for number, (key, value) in enumerate(meter.records()):
             producer.send_nowait(step.name, value, key, delay_ms=step.delay_ms or None)
-            if producer.buffered_size_bytes > BUFFERED_BYTES_MAX:
+            if number % TURN_RECORDS == 0 and producer.buffered_size_bytes > BUFFERED_BYTES_MAX:
                 producer.flush()
 
 

@@ -222,12 +222,15 @@ class UnroutedRecords:
         try:
             future = self._append(topic, *record) if isinstance(record, Fields) else record.take()
         except LogClusterError as error:
-            # It cannot be written, for example because there is no such partition: it fails alone.
-            refused = self.new_batch(topic)
-            refused.fail(error, record_count=1)
-            self._accumulator.finished(refused)
-            return refused, 0
+            future = self.refuse(topic, error)  # for example, there is no such partition
         return future._batch, future._index
+
+    def refuse(self, topic: str, error: LogClusterError) -> RecordFuture:
+        """Fail one record whose call has already returned."""
+        refused = self.new_batch(topic)
+        refused.fail(error, record_count=1)
+        self._accumulator.finished(refused)
+        return RecordFuture(refused, 0, -1)
 
     def _fail(self, topic: str, error: LogClusterError) -> None:
         waiting = self._topics.pop(topic)

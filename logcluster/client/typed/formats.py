@@ -154,6 +154,7 @@ class Formats:
         self._key = key
         self._value = value
         self._topics: dict[str, TopicFormats] = {}
+        self.is_thread_safe = key.is_thread_safe and value.is_thread_safe
 
     def of(self, topic: str) -> TopicFormats:
         """The codecs for a topic.

@@ -205,6 +205,9 @@ class TypedProducer(Producer[Any, Any]):
         except LookupNeeded:
             return None
 
+    def _encode_early(self, topic: str, value: object, key: object) -> tuple[object, object] | None:
+        return self._encode_now(topic, value, key) if self._formats.is_thread_safe else None
+
     def _fields(self, topic: str, value: object, key: object) -> tuple[_Field, _Field]:
         formats = self._formats.of(topic)
         return _Field(formats.value, value), _Field(formats.key, key)
