@@ -8,7 +8,7 @@ import pytest
 from support.sim.consuming_scene import Scene, play
 
 from logcluster.broker.relay.consuming import stock
-from logcluster.broker.relay.consuming.attachment import GATHER_MS
+from logcluster.broker.relay.consuming.link import GATHER_INTERVALS_MAX, GATHER_MS, GATHERED_COUNT_MAX
 from logcluster.core.queues.relayed import PASSED_COUNT_MAX
 from logcluster.model.errors import QueueInExclusiveUse, QueueNotFound
 from logcluster.model.limits import MIB
@@ -62,6 +62,31 @@ def test_acknowledgements_are_gathered_but_other_outcomes_and_needed_credit_are_
         await worker.do("settle", deliveries[2:3], "requeue")
         await scene.world.sleep_ms(GATHER_MS // 2)
         assert held_count() == 2
+
+    play(script, brokers=1)
+
+
+def test_the_few_acknowledgements_of_many_queues_wait_longer_but_not_those_of_a_busy_one() -> None:
+    async def script(scene: Scene) -> None:
+        workers, cores = [], []
+        for number, count in enumerate([GATHERED_COUNT_MAX, *[1] * 2 * GATHER_INTERVALS_MAX]):
+            await scene.declare(f"jobs-{number}")
+            await scene.publish(count)
+            workers.append(await scene.consume(0, 2 * count))
+            await workers[-1].expect(count)
+            cores.append(scene.core)
+
+        def held_counts() -> list[int]:
+            return [core.held_count(core.relayed.session_id) for core in cores]
+
+        for worker in workers:
+            await worker.do("settle", worker.deliveries, "ack")
+        await scene.world.sleep_ms(GATHER_MS * 3 // 2)
+        assert held_counts() == [0, *[1] * 2 * GATHER_INTERVALS_MAX]
+        await workers[1].do("flush")
+        assert held_counts()[1:3] == [0, 1]
+        await scene.world.sleep_ms(GATHER_MS * (GATHER_INTERVALS_MAX - 1))
+        assert not any(held_counts())
 
     play(script, brokers=1)
 

@@ -28,8 +28,6 @@ from logcluster.wire.transaction_identity import transaction_to_message
 
 TIMEOUT_MS: Final = 30_000
 REATTACH_PAUSE_MS: Final = 100
-GATHER_MS: Final = 40
-"""How long acknowledgements and spare credit wait for more. Each batch of acknowledgements is a replicated write."""
 _KINDS: Final = {"ack": Operation.KIND_ACK, "requeue": Operation.KIND_REQUEUE, "reject": Operation.KIND_REJECT}
 _FETCHER_OPTIONS: Final = ConsumerOptions()
 _BYTES_PER_OFFSET: Final = 8
@@ -86,7 +84,6 @@ class Attachment:
         self._requests: dict[int, Request] = {}
         self._settling: dict[tuple[DurableHolder, Operation.Kind.ValueType], dict[int, int]] = {}
         self._credited: dict[DurableHolder, None] = {}
-        self._gathering: asyncio.TimerHandle | None = None
         self._link: Link | None = None
         self._leader_epoch = -1
         self._handle = 0
@@ -105,6 +102,7 @@ class Attachment:
         if self._link is not None:
             self._send(Operation(kind=Operation.KIND_DETACH))
             self._link.by_handle.pop(self._handle, None)
+            self._link.end_gathering(self)
             del self._link.users[self]
         self._link, self._leader_epoch, self._handle, self._was_detached = link, leader_epoch, 0, False
         if link is not None:
@@ -205,10 +203,8 @@ class Attachment:
             settling = {}
             if self._error is None:
                 self._settling[holder, kind] = settling
-                if kind == Operation.KIND_ACK:
-                    self._gather()
-                elif self._link is not None:
-                    self._link.buffer(self)
+                if (link := self._link) is not None:
+                    (link.gather if kind == Operation.KIND_ACK else link.buffer)(self)
         return settling
 
     def credit_changed(self, holder: DurableHolder) -> None:
@@ -216,19 +212,19 @@ class Attachment:
         if self._handle and self._link is not None:
             self._credited[holder] = None
             if holder.credit // 2 < holder.sent_limit - holder.received_count <= holder.credit:
-                self._gather()
+                self._link.gather(self)
             else:
                 self._link.buffer(self)
 
-    def _gather(self) -> None:
-        if self._gathering is None:
-            self._gathering = asyncio.get_running_loop().call_later(GATHER_MS / 1000, self.send_buffered)
+    @property
+    def gathered_count(self) -> int:
+        """See `LinkUser.gathered_count`."""
+        return sum(map(len, self._settling.values()))
 
     def send_buffered(self) -> None:
-        """Turn all settlements and credit changes so far into operations."""
-        if self._gathering is not None:
-            self._gathering.cancel()
-            self._gathering = None
+        """See `LinkUser.send_buffered`."""
+        if self._link is not None:
+            self._link.end_gathering(self)
         self._send_settlements()
         self._send_credit()
 

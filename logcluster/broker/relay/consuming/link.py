@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import Protocol
+from typing import Final, Protocol
 
 from logcluster.broker.relay.consuming.messages import Event, Operation, Outbox
 from logcluster.model.probes import probe
 from logcluster.wire.gen.logcluster.internal.v1 import consuming_pb2 as pb
+
+GATHER_MS: Final = 40
+"""Acknowledgements and spare credit are sent at this interval, because they cost each queue a replicated write."""
+GATHER_INTERVALS_MAX: Final = 5
+GATHERED_COUNT_MAX: Final = 50
+"""A queue with fewer acknowledgements waits one interval for each queue that waits, up to `GATHER_INTERVALS_MAX`."""
 
 
 class LinkUser(Protocol):
@@ -22,6 +28,14 @@ class LinkUser(Protocol):
 
     def send_urgent(self) -> None:
         """The link is about to write."""
+
+    def send_buffered(self) -> None:
+        """Send all settlements and credit changes so far, and call `Link.end_gathering`."""
+
+    @property
+    def gathered_count(self) -> int:
+        """The number of settlements that have not been sent."""
+        ...
 
     def on_event(self, event: Event) -> None: ...
 
@@ -40,6 +54,8 @@ class Link:
         self.by_handle: dict[int, LinkUser] = {}
         self.outbox: Outbox[Operation] | None = None
         self._buffering: dict[LinkUser, None] = {}
+        self._gathering: dict[LinkUser, None] = {}
+        self._gather_timer: asyncio.TimerHandle | None = None
         self._pings: dict[int, asyncio.Future[None]] = {}
         self._ping_count = 0
 
@@ -68,6 +84,26 @@ class Link:
         if self.outbox is not None and user not in self._buffering:
             self._buffering[user] = None
             self.outbox.wake()
+
+    def gather(self, user: LinkUser) -> None:
+        """Call the user's `send_buffered` soon, in one frame with those of other users."""
+        self._gathering[user] = None
+        if self._gather_timer is None:
+            self._gather_timer = asyncio.get_running_loop().call_later(GATHER_MS / 1000, self._send_gathered, 1)
+
+    def end_gathering(self, user: LinkUser) -> None:
+        """The user has nothing left to send."""
+        self._gathering.pop(user, None)
+        if not self._gathering and self._gather_timer is not None:
+            self._gather_timer.cancel()
+            self._gather_timer = None
+
+    def _send_gathered(self, intervals: int) -> None:
+        self._gather_timer = asyncio.get_running_loop().call_later(GATHER_MS / 1000, self._send_gathered, intervals + 1)
+        is_due = intervals >= min(len(self._gathering), GATHER_INTERVALS_MAX)
+        for user in list(self._gathering):
+            if is_due or user.gathered_count >= GATHERED_COUNT_MAX:
+                user.send_buffered()
 
     def take_frame(self) -> pb.LinkRequest:
         return pb.LinkRequest(operations=self.take_operations())
