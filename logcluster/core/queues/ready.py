@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import insort
 from collections import deque
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Final
 
 _MARKED_MIN: Final = 1_024
@@ -27,7 +27,7 @@ class ReadyRecords:
         return len(self._row) - len(self._marked)
 
     def __iter__(self) -> Iterator[int]:
-        return (offset for offset in self._row if offset not in self._marked)
+        return filterfalse(self._marked.__contains__, self._row)  # mypyc would turn a generator into a list
 
     def first_few(self, count: int) -> list[int]:
         """The records that would be taken next."""

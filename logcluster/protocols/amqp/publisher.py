@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 from logcluster.broker.cluster_clock import stamp_ms
 from logcluster.broker.relay.ports import COPY_OVERHEAD_BYTES, Confirmation, Settlements
@@ -40,7 +40,7 @@ class _Uncommitted:
     publication: Publication
     queues: Sequence[NamedQueue]
     memory_bytes: int
-    rules: object
+    rules: Any  # mypyc cannot compile a dataclass with a field of type `object`
     """The ACLs by which it was routed."""
 
 
