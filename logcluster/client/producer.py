@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -116,6 +117,8 @@ class Producer(Generic[Value, Key]):
         self._readers = context.outputs.readers
         self._is_open = False
         self._sender: Sender | None = None
+        self._posted: deque[Callable[[], None]] = deque()
+        """Functions from other threads, each of which buffers a prepared record."""
         self._start_over()
 
     def _start_over(self) -> None:
@@ -467,6 +470,12 @@ class Producer(Generic[Value, Key]):
             return self._take(topic, value, key, headers)
         except LogClusterError as error:  # another thread has filled or closed the producer in the meantime
             return self._unrouted.refuse(topic, error)
+
+    def _take_posted(self) -> None:
+        posted = self._posted
+        for _ in range(len(posted)):
+            posted[0]()
+            posted.popleft()  # only now, so that the record is always counted somewhere
 
     def _note_output(self, batch: Batch, index: int) -> None:
         """Make acknowledgements wait for a record. A transaction reports its failures when it commits."""
@@ -843,6 +852,7 @@ class Producer(Generic[Value, Key]):
         self._is_open = False
         self._context.producers.discard(self)
         self._routes.clear()
+        self._take_posted()  # they fail, and the close reports them
         self._metadata.unlisten(self._metadata_changed)
         if self._sender is not None:
             self._sender.close()

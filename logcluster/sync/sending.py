@@ -9,7 +9,6 @@ no lock, because a signal handler may send or flush.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, Generic
@@ -25,13 +24,12 @@ POSTED_COUNT_MAX: Final = 500
 
 
 class BlockingSender(BlockingContext, Generic[Value, Key]):
-    """The posted records of a blocking producer."""
+    """The base of the blocking producer."""
 
     _target: Producer[Any, Any]
 
     def __init__(self, target: Producer[Any, Any]) -> None:
         super().__init__(target)
-        self._posted: deque[tuple[Callable[[], RecordFuture], BlockingFuture]] = deque()
         self._scheduled: list[None] = []
         """Has an item until the latest scheduled callback starts."""
 
@@ -47,28 +45,30 @@ class BlockingSender(BlockingContext, Generic[Value, Key]):
     ) -> BlockingFuture:
         target, take = self._usable_target, None
         is_plain = partition is timestamp_ms is None and all(option is None for option in timing.values())
-        if is_plain and len(self._posted) < POSTED_COUNT_MAX:
+        if is_plain and len(target._posted) < POSTED_COUNT_MAX:
             take = target.prepare_send(topic, value, key, headers, count=POSTED_COUNT_MAX)
         if take is None:
             send = partial(target.send_nowait, topic, value, key, headers, partition, timestamp_ms, **timing)
             return BlockingFuture(self._call(send))
         loop, future = thread.loop_for_others(), BlockingFuture(None)
-        self._posted.append((take, future))
+        target._posted.append(partial(_buffer, take, future))
         if not self._scheduled:
             loop.call_soon_threadsafe(self._take_posted, scheduled := [None])
             self._scheduled = scheduled  # only now, or another thread could flush ahead of the callback
+        if not target._is_open:  # another thread's close may not have seen the record
+            future.result()
         return future
 
     def _take_posted(self, scheduled: list[None]) -> None:
         scheduled.clear()
-        posted = self._posted
-        for _ in range(len(posted)):
-            take, future = posted[0]
-            future._future = take()
-            posted.popleft()
+        self._target._take_posted()
 
     def _buffered_size_bytes(self) -> int:
         target = self._target
-        if self._posted and self._is_usable:
+        if target._posted and self._is_usable:
             return self._call(lambda: target.buffered_size_bytes)
         return target.buffered_size_bytes
+
+
+def _buffer(take: Callable[[], RecordFuture], future: BlockingFuture) -> None:
+    future._future = take()

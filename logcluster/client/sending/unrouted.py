@@ -142,7 +142,7 @@ class UnroutedRecords:
 
     def has_deferred(self, topic: str) -> bool:
         """Whether a new record of the topic must be deferred too, so that it does not overtake one."""
-        return topic in self._topics and bool(self._topics[topic].deferred)
+        return (waiting := self._topics.get(topic)) is not None and bool(waiting.deferred)
 
     async def wait_for_deferred(self, topic: str) -> None:
         """Wait until `has_deferred` is false. Cancellation: atomic."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -154,3 +155,35 @@ def test_acknowledgements_know_of_a_send_when_its_call_returns(client):
             producer.send_nowait("t", b"output")
             assert outputs.count == number + 1
         del outputs.readers[reader]
+
+
+def test_a_record_that_a_close_overtakes_is_reported_by_that_close(client):
+    with client.producer() as producer:
+        producer.send("t", b"first")
+        target, outcomes = producer._target, []
+
+        async def close():
+            try:
+                await target.close()
+            except errors.LogClusterError as error:
+                outcomes.append(error)
+
+        with stopped_loop(lambda: asyncio.Task(close(), loop=asyncio.get_running_loop(), eager_start=True)):
+            producer.send_nowait("t", b"second")
+        thread.run(asyncio.sleep(0.05))
+    assert "1 record was not written" in str(outcomes)
+
+
+def test_a_record_that_is_posted_after_a_close_fails_its_call(client, monkeypatch):
+    with client.producer() as producer:
+        producer.send("t", b"first")
+        prepare = producer._target.prepare_send
+
+        def prepare_and_close(*arguments, **options):
+            take = prepare(*arguments, **options)
+            producer.close()
+            return take
+
+        monkeypatch.setattr(producer._target, "prepare_send", prepare_and_close)
+        with pytest.raises(errors.ShuttingDown):
+            producer.send_nowait("t", b"second")
