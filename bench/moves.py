@@ -30,12 +30,18 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaAdminClient, TopicPartition
 
 import logcluster
-from bench.kafka.compare import kafka_version
-from bench.kafka.contestants import LIBRDKAFKA_PRODUCER, PARTITIONS
 from bench.kafka.run import BROKERS, brokers, java_command, unpacked
 from bench.ratios import processor_s, rounded, table
 from logcluster.testing import Cluster
 
+PARTITIONS = 6
+PRODUCER_SETTINGS = {
+    "enable.idempotence": True,
+    "batch.size": 512 * 1024,
+    "linger.ms": 5,
+    "queue.buffering.max.messages": 1_000_000,
+    "queue.buffering.max.kbytes": 128 * 1024,
+}
 TOPIC = "moving"
 RECORD_SIZE_BYTES = 10_000
 TIMEOUT_S = 600
@@ -66,9 +72,8 @@ class System:
         topic = NewTopic(TOPIC, PARTITIONS, replica_assignment=placement(0), config=self._topic_settings)
         self._admin.create_topics([topic])[TOPIC].result(TIMEOUT_S)
         errors: list[object] = []
-        settings = {**LIBRDKAFKA_PRODUCER, "queue.buffering.max.kbytes": 128 * 1024, "enable.idempotence": True}
         reports = {"delivery.report.only.error": True, "on_delivery": lambda error, _: errors.append(error)}
-        producer = Producer({"bootstrap.servers": self._bootstrap, **settings, **reports})
+        producer = Producer({"bootstrap.servers": self._bootstrap, **PRODUCER_SETTINGS, **reports})
         value = os.urandom(RECORD_SIZE_BYTES)
         for number in range(size_bytes // RECORD_SIZE_BYTES):
             while True:
@@ -163,6 +168,11 @@ def show(result: dict[str, Any]) -> str:
         + f"\n\nProduce p99: {before_ms:.1f} ms before and {during_ms:.1f} ms during a move throttled to "
         f"{latency['throttle_megabytes_per_s']:.0f} MB/s per broker ({during_ms / before_ms:.2f} times)."
     )
+
+
+def kafka_version(java: list[str]) -> str:
+    (jar,) = Path(java[-1]).parent.glob("kafka-clients-*.jar")
+    return jar.stem.removeprefix("kafka-clients-")
 
 
 def main() -> None:

@@ -1,17 +1,14 @@
-"""The SQS listener: throughput beside ElasticMQ, and the cost of waiting long polls.
+"""The SQS listener under many connections: its throughput, and the cost of waiting long polls.
 
-    python bench/sqs.py [throughput] [polls] [profile]
+    python bench/sqs.py [throughput] [polls]
 
-Needs Go for the load generator in bench/sqs_load, and Java and Maven for ElasticMQ. Each measurement starts its servers
-anew. logcluster has three brokers, which replicate and sync every send, lease and deletion before they respond.
-ElasticMQ has one node, and keeps its messages in memory.
+Needs Go for the load generator in bench/sqs_load. Each measurement starts three new brokers.
 
 - throughput: the connections are spread over the queues and brokers. Each sends a batch of ten, and then receives and
   deletes ten messages. A message counts when it is deleted. The run fails if a request fails, or if a message is
   damaged, missing, received twice, left in its queue, or out of order in a FIFO group.
 - polls: the brokers' CPU time, first with idle queues, and then while each connection repeats a long poll of 20 s.
   After that, single messages are timed from the start of their request until a poll has them.
-- profile: the load of `throughput` on logcluster for --seconds, with the brokers' process IDs for a profiler.
 """
 
 from __future__ import annotations
@@ -19,25 +16,19 @@ from __future__ import annotations
 import argparse
 import os
 import signal
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from functools import partial
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import boto3
-from programs import Load, built_generator, fetch_jars, running_load
-from rabbitmq_cluster import free_ports, running, wait_for_port
-from ratios import in_turns, processor_s, rounded, rounds_table, table
+from programs import Load, built_generator, running_load
+from ratios import processor_s, rounded, table
 
 from logcluster.model.cloud.queues import TOPIC_PREFIX
 from logcluster.sync import connect
 from logcluster.testing import Cluster, SyncCluster
 
-ELASTICMQ = "org.elasticmq:elasticmq-server_2.13:1.6.14"
-SIDES = ("logcluster", "ElasticMQ")
 FIGURES = (
     "Messages sent, received and deleted/s",
     "Server CPU, µs/message",
@@ -57,8 +48,8 @@ class Target(NamedTuple):
 
     urls: Sequence[str]
     pids: Sequence[int]
+    cluster: SyncCluster
     key: tuple[str, str] = ("bench", "bench")
-    cluster: SyncCluster | None = None
 
     def client(self) -> Any:
         key_id, secret = self.key
@@ -91,7 +82,7 @@ class Target(NamedTuple):
 def our_target(options: argparse.Namespace) -> Iterator[Target]:
     with Cluster.sync(brokers=3) as cluster:
         pids = [cluster.pid(broker_id) or 0 for broker_id in cluster.broker_ids]
-        target = Target(cluster.sqs_urls, pids, cluster=cluster)
+        target = Target(cluster.sqs_urls, pids, cluster)
         yield target._replace(key=first_access_key(cluster)) if options.signed else target
 
 
@@ -103,17 +94,6 @@ def first_access_key(cluster: SyncCluster) -> tuple[str, str]:
     with connect(cluster.bootstrap, user="bench", password=password) as client:
         key = client.admin.create_access_key("bench")
     return key.key_id, key.secret
-
-
-@contextmanager
-def elasticmq_target(libs: Path) -> Iterator[Target]:
-    (port,) = free_ports(1)
-    settings = {"rest-sqs.bind-hostname": "127.0.0.1", "rest-sqs.bind-port": port, "rest-stats.enabled": "false"}
-    settings |= {"node-address.host": "127.0.0.1", "node-address.port": port, "pekko.loglevel": "WARNING"}
-    command = ["java", *(f"-D{name}={value}" for name, value in settings.items()), "-cp", f"{libs}/*"]
-    with running([*command, "org.elasticmq.server.Main"], libs, {"PATH": os.environ["PATH"]}) as process:
-        wait_for_port(process, port)
-        yield Target([f"http://127.0.0.1:{port}"], [process.pid])
 
 
 def load(
@@ -156,23 +136,6 @@ def measure(target: Target, generator: Load, seconds: float) -> list[float]:
 
 
 def throughput(options: argparse.Namespace) -> None:
-    def one_round(target: Target) -> list[float]:
-        with full_load(options, target) as generator:
-            return measure(target, generator, options.seconds)
-
-    with tempfile.TemporaryDirectory(prefix="bench-elasticmq-") as folder:
-        starts = {"logcluster": partial(our_target, options)}
-        if "ElasticMQ" in options.sides:
-            starts["ElasticMQ"] = partial(elasticmq_target, fetch_jars(ELASTICMQ, Path(folder)))
-        results = in_turns({side: starts[side] for side in options.sides}, options.rounds, one_round)
-    print(
-        f"{'FIFO' if options.fifo else 'Standard'} queues: {options.queues}; {options.connections} connections; "
-        f"{options.size} B; {'signed' if options.signed else 'unsigned'}"
-    )
-    print(rounds_table(FIGURES, results))
-
-
-def profile(options: argparse.Namespace) -> None:
     with our_target(options) as target, full_load(options, target) as generator:
         print("process IDs by broker:", dict(zip(target.cluster.broker_ids, target.pids, strict=True)))
         if not options.signed:  # the test cluster's own client is anonymous
@@ -206,13 +169,11 @@ def polls(options: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    measurements = {one.__name__: one for one in (throughput, polls, profile)}
+    measurements = {one.__name__: one for one in (throughput, polls)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("measurements", nargs="*", metavar="MEASUREMENT", help="default: throughput polls")
-    parser.add_argument("--sides", nargs="+", choices=SIDES, default=SIDES)
-    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=15, help="of each measurement")
-    parser.add_argument("--warm-up", type=int, default=30, help="seconds before it, in which the JVM compiles")
+    parser.add_argument("--warm-up", type=int, default=5, help="seconds before it")
     parser.add_argument("--queues", type=int, default=3)
     parser.add_argument("--connections", type=int, default=600)
     parser.add_argument("--size", type=int, default=100, help="of a body, in bytes; at least 16")

@@ -21,7 +21,6 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
-import transactions
 from ratios import processor_s
 
 import logcluster
@@ -41,6 +40,7 @@ VALUE_BYTES = 100
 CHUNK_RECORDS = 20_000
 """What a producer is given at a time; the last acknowledgement of each chunk is waited for."""
 READ_RECORDS = 300_000
+TRANSACTION_PRODUCERS, TRANSACTION_RECORDS, TRANSACTION_PARTITIONS = 20, 10, 3
 
 
 async def keep_cluster() -> None:
@@ -164,18 +164,23 @@ class Load:
         return count, []
 
     async def transactions(self, flush_mode: str, seconds: float) -> tuple[int, list[float]]:
-        """The load of `bench.transactions many`. The first call sets the flush mode of the cluster's coordinators."""
+        """The first call sets the flush mode, also that of the cluster's coordinators."""
         if not self._transactional:
-            await transactions.create(self._client, "transactions", flush_mode)
-            for number in range(transactions.PRODUCERS):
+            admin, config = self._client.admin, {"flush.mode": flush_mode}
+            await admin.create_topic("transactions", partitions=TRANSACTION_PARTITIONS, config=config)
+            for number in range(TRANSACTION_PRODUCERS):
                 producer = self._client.producer(transactional_id=f"many-{number}")
                 self._transactional.append(await self._stack.enter_async_context(producer))
+            await admin.alter_topic("__transaction_state", config)
+        value = bytes(VALUE_BYTES)
         waits: list[float] = []
         end = time.perf_counter() + seconds
 
         async def work(producer: Any) -> None:
             while (begin := time.perf_counter()) < end:
-                await transactions.write(producer, "transactions")
+                async with producer.transaction() as transaction:
+                    for number in range(TRANSACTION_RECORDS):
+                        transaction.send_nowait("transactions", value, partition=number % TRANSACTION_PARTITIONS)
                 waits.append(time.perf_counter() - begin)
 
         await asyncio.gather(*map(work, self._transactional))

@@ -1,4 +1,4 @@
-"""The floor for `bench/transactions.py many`: the messages and writes of continued transactions, and little else.
+"""The floor for `bench/versions.py --work transactions`: the messages and writes of continued transactions.
 
 python bench/floors/transactions.py [--seconds N] [--producers N]
 

@@ -1,10 +1,4 @@
-"""Measures three Apache Kafka brokers with the Java client on this machine. Prints one JSON object.
-
-python bench/kafka/run.py [--flush] [--program TransactionFigures]
-
-Needs Java 25 and Maven, which fetches Apache Kafka into a temporary directory, or into the one that --directory names,
-to be used again. The brokers are started as our test clusters are: three processes on loopback, controllers included.
-"""
+"""Starts three Apache Kafka brokers as our test clusters are started: on loopback, with the controllers included."""
 
 from __future__ import annotations
 
@@ -13,7 +7,6 @@ import contextlib
 import signal
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -105,19 +98,3 @@ def java_command(directory: Path) -> list[str]:
         copy = ["mvn", "-q", "-B", "-f", str(HERE / "pom.xml"), "dependency:copy-dependencies"]
         subprocess.run([*copy, f"-DoutputDirectory={libraries}"], check=True, stdout=sys.stderr)
     return ["java", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{libraries}/*"]
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--flush", action="store_true", help="fsync before every acknowledgement")
-    parser.add_argument("--program", default="TransactionFigures", help="name of a Java program in bench/kafka")
-    parser.add_argument("--directory", type=Path, help="directory in which Kafka's files are cached")
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="logcluster-kafka-") as temporary:
-        java = java_command(options.directory or Path(temporary))
-        with brokers(Path(temporary), java, flush=options.flush) as cluster:
-            subprocess.run([*java, str(HERE / f"{options.program}.java"), cluster.addresses], check=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,7 +1,7 @@
 """Times every feature through every interface, beside Apache Kafka, RabbitMQ and ElasticMQ.
 
 Prints tables, and saves them as JSON. Requires Linux, Go, Node.js, Java, Maven, and micromamba or conda. The exit
-code is 1 if a cell fails. docs/development/testing.md describes the method.
+code is 1 if a cell fails. docs/reference/benchmarks.md describes the method.
 
     python -m bench.matrix
     python -m bench.matrix --rows queue delay --interfaces go amqp --runs small --peers
@@ -30,8 +30,9 @@ from bench.matrix.cells import Cells
 from bench.matrix.generators import Generators, build
 from bench.matrix.systems import PEERS
 from bench.matrix.tables import OURS, Cell, Results
-from bench.publishing import absolute
+from bench.publishing import MEASUREMENTS, absolute
 
+PARTS = {"rows": ROWS, "interfaces": INTERFACES, "runs": RUNS, "peers": PEERS}
 JUST_IN_TIME = ("java", "typescript")
 WARM_UP_STEP_S = 0.7
 
@@ -40,7 +41,7 @@ def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m bench.matrix", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    for name, choices in {"rows": ROWS, "interfaces": INTERFACES, "runs": RUNS, "peers": PEERS}.items():
+    for name, choices in PARTS.items():
         count = "*" if name == "peers" else "+"
         parser.add_argument(f"--{name}", nargs=count, choices=choices, default=[*choices], help="default: all")
     add = parser.add_argument
@@ -48,7 +49,10 @@ def parse() -> argparse.Namespace:
     add("--jvm-warm-up", type=float, default=90, metavar="SECONDS", help="of a peer (default: %(default)s)")
     add("--cache", type=absolute, default="~/.cache/logcluster-compare", help="for programs and data")
     add("--output", type=Path, default="build/matrix.json", help="default: %(default)s")
+    add("--publish", action="store_true", help="record a complete run in bench/measurements.toml")
     options = parser.parse_args()
+    if options.publish and any(getattr(options, name) != parser.get_default(name) for name in PARTS):
+        parser.error("--publish requires the whole matrix")
     if options.seconds <= 0:
         parser.error("--seconds must be positive")
     return options
@@ -107,7 +111,7 @@ def main() -> int:
     options, results, begin = parse(), Results(), time.monotonic()
     for folder in (options.cache, options.output.parent):
         folder.mkdir(parents=True, exist_ok=True)
-    cells = chosen_cells(options)
+    cells, commit = chosen_cells(options), publishing.commit()
     with ExitStack() as stack:
         benches = start_clusters(stack, cells, options)
         for cell in cells:
@@ -120,8 +124,14 @@ def main() -> int:
                 results.problems.append(f"{name}: {error}")
                 print(results.problems[-1], file=sys.stderr)
             options.output.write_bytes(msgspec.json.encode(results))
-    conditions = f"Commit `{publishing.commit()}`, on {publishing.machine(options.cache)}."
-    print(publishing.markdown([conditions, *tables.parts(results), *tables.gaps(results)]))
+    machine = publishing.machine(options.cache)
+    print(publishing.markdown([f"Commit `{commit}`, on {machine}.", *tables.parts(results), *tables.gaps(results)]))
+    if options.publish and not results.problems:
+        command = f"python -m bench.matrix --seconds {options.seconds:g} --jvm-warm-up {options.jvm_warm_up:g}"
+        fields = {"machine": machine, "build": "plain", "command": command, "commit": commit}
+        recorded = publishing.with_entry(MEASUREMENTS.read_text("utf-8"), "matrix", fields, tables.parts(results))
+        MEASUREMENTS.write_text(recorded, "utf-8")
+        print("Recorded. Run scripts/generate-reference to update the manual.", file=sys.stderr)
     return bool(results.problems)
 
 

@@ -51,9 +51,3 @@ def test_error_names_and_codes_are_those_of_the_broker():
 @pytest.mark.long
 def test_vet_and_the_race_detector_find_nothing():
     run("go", "test", "-race", "-vet=all", "-count=3", ".", "../registry")
-
-
-@pytest.mark.long
-def test_benchmark_runs_and_verifies_every_case():
-    options = ["--rounds=1", "--records=5000", "--warm-up=100"]
-    assert run(sys.executable, "bench/messaging.py", *options, cwd=ROOT).count("| Send, records/s") == 4
