@@ -115,7 +115,7 @@ class Producer(Generic[Value, Key]):
         self._buffer_size_bytes = options.buffer_size_bytes
         self._outputs = context.outputs
         self._readers = context.outputs.readers
-        self._is_open = False
+        self._is_open = self._is_closing = False
         self._sender: Sender | None = None
         self._posted: deque[Callable[[], None]] = deque()
         """Functions from other threads, each of which buffers a prepared record."""
@@ -181,7 +181,7 @@ class Producer(Generic[Value, Key]):
             timeout_ms=min(self._context.options.request_timeout_ms, ATTEMPT_MS_MAX),
         )
         self._metadata.listen(self._metadata_changed)
-        self._is_open = True
+        self._is_open, self._is_closing = True, False
         self._sender.start()
         self._register()
         return self
@@ -196,6 +196,8 @@ class Producer(Generic[Value, Key]):
         if self._context.origin.is_inherited:
             return  # the records are the parent's, which sends them
         self._context.origin.check()
+        self._is_closing = True
+        self._take_posted()
         try:
             await self._finish(is_hurried=error_type is not None and issubclass(error_type, _INTERRUPTIONS))
         except asyncio.CancelledError, KeyboardInterrupt:
@@ -449,7 +451,7 @@ class Producer(Generic[Value, Key]):
         Used by the client itself; not for applications.
         """
         is_output = self._readers or self._outputs.is_partner or handled_input() is not None
-        if is_output or self._options.transactional_id is not None or self._context.options.traces:
+        if is_output or self._is_closing or self._options.transactional_id is not None or self._context.options.traces:
             return None
         if type(topic) is not str or topic not in self._routes or not (data := self._encode_early(topic, value, key)):
             return None
@@ -852,7 +854,6 @@ class Producer(Generic[Value, Key]):
         self._is_open = False
         self._context.producers.discard(self)
         self._routes.clear()
-        self._take_posted()  # they fail, and the close reports them
         self._metadata.unlisten(self._metadata_changed)
         if self._sender is not None:
             self._sender.close()

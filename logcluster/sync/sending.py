@@ -55,7 +55,7 @@ class BlockingSender(BlockingContext, Generic[Value, Key]):
         if not self._scheduled:
             loop.call_soon_threadsafe(self._take_posted, scheduled := [None])
             self._scheduled = scheduled  # only now, or another thread could flush ahead of the callback
-        if not target._is_open:  # another thread's close may not have seen the record
+        if target._is_closing:  # another thread's close may not have seen the record
             future.result()
         return future
 

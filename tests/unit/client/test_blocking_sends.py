@@ -157,21 +157,14 @@ def test_acknowledgements_know_of_a_send_when_its_call_returns(client):
         del outputs.readers[reader]
 
 
-def test_a_record_that_a_close_overtakes_is_reported_by_that_close(client):
+def test_a_close_that_overtakes_a_record_sends_it(client):
     with client.producer() as producer:
         producer.send("t", b"first")
-        target, outcomes = producer._target, []
-
-        async def close():
-            try:
-                await target.close()
-            except errors.LogClusterError as error:
-                outcomes.append(error)
-
-        with stopped_loop(lambda: asyncio.Task(close(), loop=asyncio.get_running_loop(), eager_start=True)):
+        close, loop, tasks = producer._target.close(), thread.loop_for_others(), []
+        with stopped_loop(lambda: tasks.append(asyncio.Task(close, loop=loop, eager_start=True))):
             producer.send_nowait("t", b"second")
-        thread.run(asyncio.sleep(0.05))
-    assert "1 record was not written" in str(outcomes)
+        thread.run(asyncio.wait_for(tasks[0], PATIENCE_S))
+    assert stored(client) == [b"first", b"second"]
 
 
 def test_a_record_that_is_posted_after_a_close_fails_its_call(client, monkeypatch):
