@@ -98,6 +98,10 @@ class Component(Protocol):
         """Return the problems that `doctor` and `cluster health` report, although the node is ready. Must not block."""
         return ()
 
+    def begin_shutdown(self) -> None:
+        """Send what waits to be batched. The broker is about to leave, and other brokers will then ignore it."""
+        return
+
     def end_waits(self) -> None:
         """Complete all long polls, so that the listeners can stop without waiting for them."""
         return

@@ -178,6 +178,8 @@ class Node:
         Cancellation: completed transfers remain in effect; leaving the block stops the node.
         """
         self.is_shutting_down = True
+        for component in self.components:
+            component.begin_shutdown()
         if self.config.is_broker and not self._is_decommissioned:
             await self.lifecycle.shut_down(timeout_ms=SHUTDOWN_TIMEOUT_MS)
         await self.context.quorum.resign()

@@ -169,6 +169,9 @@ class RelayComponent(Component):
         self._context.loader.subscribe(self.relay)
         self.consuming.start()
 
+    def begin_shutdown(self) -> None:
+        self.consuming.stop_gathering()
+
     def end_waits(self) -> None:
         self.consuming.leader.end()
 

@@ -91,6 +91,26 @@ def test_the_few_acknowledgements_of_many_queues_wait_longer_but_not_those_of_a_
     play(script, brokers=1)
 
 
+def test_a_shutdown_stores_the_waiting_acknowledgements(monkeypatch) -> None:
+    monkeypatch.setattr("logcluster.broker.relay.consuming.link.GATHER_MS", 60_000)
+
+    async def script(scene: Scene) -> None:
+        await scene.declare()
+        await scene.publish(2)
+        node_id = scene.others[0]
+        worker = await scene.consume(node_id, 4)
+        first, second = await worker.expect(2)
+        await worker.do("settle", [first], "ack")
+        node = scene.world.nodes[node_id]
+        leaving = node.process.spawn(node.node.shut_down(), name="test")
+        await worker.do("settle", [second], "ack")
+        await leaving
+        await scene.world.sleep_ms(1_000)
+        assert (await scene.count(scene.leader))[:2] == (0, 0)
+
+    play(script)
+
+
 def test_credit_that_the_leader_does_not_need_yet_still_reaches_it() -> None:
     async def script(scene: Scene) -> None:
         await scene.declare()

@@ -43,6 +43,7 @@ class DurableConsuming:
         self._links: dict[int, Link] = {}
         self._numbers = count(1)
         self._is_closed = False
+        self._gathers = True
 
     def start(self) -> None:
         """Follow the metadata and the catalog."""
@@ -51,6 +52,12 @@ class DurableConsuming:
         self._environment.queues.environment.on_worker_left = self.leader.lifetimes.on_worker_left
         self._environment.queues.environment.on_lease_request = self.leader.lifetimes.on_lease_request
         self._environment.queues.environment.consumer_count_of = self.leader.consumer_count_of
+
+    def stop_gathering(self) -> None:
+        """Send acknowledgements at once from now on. Leaders requeue the messages of a broker that has left."""
+        self._gathers = False
+        for link in self._links.values():
+            link.stop_gathering()
 
     async def close(self) -> None:
         """End all consumers and requests."""
@@ -219,7 +226,7 @@ class DurableConsuming:
     def _link(self, leader_id: int) -> Link:
         link = self._links.get(leader_id)
         if link is None:
-            link = self._links[leader_id] = Link()
+            link = self._links[leader_id] = Link(gathers=self._gathers)
             if leader_id == self._environment.broker_id:
                 self._open_local(link)
             else:

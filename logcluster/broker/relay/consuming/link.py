@@ -49,7 +49,8 @@ class Link:
         outbox: None while the link is not open.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, gathers: bool = True) -> None:
+        self._gathers = gathers
         self.users: dict[LinkUser, None] = {}
         self.by_handle: dict[int, LinkUser] = {}
         self.outbox: Outbox[Operation] | None = None
@@ -89,7 +90,14 @@ class Link:
         """Call the user's `send_buffered` soon, in one frame with those of other users."""
         self._gathering[user] = None
         if self._gather_timer is None:
-            self._gather_timer = asyncio.get_running_loop().call_later(GATHER_MS / 1000, self._send_gathered, 1)
+            delay_s = GATHER_MS / 1000 if self._gathers else 0
+            self._gather_timer = asyncio.get_running_loop().call_later(delay_s, self._send_gathered, 1)
+
+    def stop_gathering(self) -> None:
+        """Let nothing wait longer than a turn any more."""
+        self._gathers = False
+        for user in list(self._gathering):
+            user.send_buffered()
 
     def end_gathering(self, user: LinkUser) -> None:
         """The user has nothing left to send."""
@@ -100,7 +108,7 @@ class Link:
 
     def _send_gathered(self, intervals: int) -> None:
         self._gather_timer = asyncio.get_running_loop().call_later(GATHER_MS / 1000, self._send_gathered, intervals + 1)
-        is_due = intervals >= min(len(self._gathering), GATHER_INTERVALS_MAX)
+        is_due = not self._gathers or intervals >= min(len(self._gathering), GATHER_INTERVALS_MAX)
         for user in list(self._gathering):
             if is_due or user.gathered_count >= GATHERED_COUNT_MAX:
                 user.send_buffered()
