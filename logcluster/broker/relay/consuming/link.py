@@ -49,7 +49,7 @@ class Link:
         outbox: None while the link is not open.
     """
 
-    def __init__(self, *, gathers: bool = True) -> None:
+    def __init__(self, *, gathers: bool) -> None:
         self._gathers = gathers
         self.users: dict[LinkUser, None] = {}
         self.by_handle: dict[int, LinkUser] = {}
